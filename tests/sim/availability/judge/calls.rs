@@ -37,10 +37,10 @@ impl Judge<'_> {
     fn latest_return(&self, call: &Call) -> Duration {
         let (settings, began) = (self.settings, call.period.start);
         let is_sound = |&node: &usize| self.is_sound(call.process, node, &call.period);
-        // settings.md: "`acquire` returns within `wait` plus one `node_timeout`"
+        // settings.md#waiting-for-a-lock: `acquire` returns within `wait` plus one `node_timeout`
         let mut last_round = settings.node_timeout() + ms(1);
         if call.wait.is_zero() && call.period.end > began + last_round || call.ticket.is_some() {
-            // settings.md: "a single try or a very short wait may take some seconds"
+            // settings.md#waiting-for-a-lock: a single try or a very short wait may take some seconds
             let unsound = settings.nodes - (0..settings.nodes).filter(is_sound).count();
             last_round += secs(2) * unsound as u32;
         }
@@ -53,7 +53,7 @@ impl Judge<'_> {
         let mut obstacles = self.obstacles(call);
         for (node, obstacles) in obstacles.0.iter_mut().enumerate() {
             if !self.is_connected(process, node, began) {
-                // redis.md: "delays the next call"
+                // redis.md#server-settings: delays the next call
                 obstacles.push((
                     began..self.has_run(process, began, self.recovery()),
                     Cause::Unreachable,
@@ -65,7 +65,7 @@ impl Judge<'_> {
                 "needless wait, since a quorum was usable at {at:?}"
             ));
         }
-        // guarantees.md: "A minority of nodes that are down or slow delays no uncontended `acquire` on a connected client"
+        // guarantees.md#when-a-call-fails-or-a-lock-is-lost: A minority of nodes that are down or slow delays no uncontended `acquire` on a connected client
         let is_healthy = |node: usize| {
             let probes = self.dialling(process, node);
             cause(&obstacles.0[node], &call.period)
@@ -78,7 +78,7 @@ impl Judge<'_> {
     fn failure(&self, call: &Call) -> Result<Cause, String> {
         let Period { start, end } = call.period;
         let mut last_round = end.saturating_sub(self.lag(call)).max(start)..end;
-        // protocol.md: "A caller that times out is answered from what the client already knows"
+        // protocol.md#p12-waiters-are-woken-by-the-release: a round that ends during the call
         if cause(&self.pauses(call.process), &last_round).is_some() {
             last_round.start = start;
         }
@@ -88,7 +88,7 @@ impl Judge<'_> {
             .ok_or("needless failure")?;
         require(self.fits(call, &last_round), "wrong error")?;
         self.patience(call)?;
-        // protocol.md: "A release whose outcome is unknown stays **pending**"
+        // protocol.md#p2-requests-about-one-lock-keep-their-order: A release whose outcome is unknown stays **pending**
         for &(node, at) in &call.leftovers {
             let has_broken = self
                 .breaks(call.process, node)
@@ -116,9 +116,9 @@ impl Judge<'_> {
     fn fits(&self, call: &Call, period: &Period) -> bool {
         let is_held = |node| cause(&self.rivals(call, node), period).is_some();
         match (call.outcome, &call.ticket) {
-            // guarantees.md: "waits, and then fails with `Contended`"
+            // guarantees.md#when-a-call-fails-or-a-lock-is-lost: waits, and then fails with `Contended`
             (Outcome::Contended, None) => (0..self.settings.nodes).any(is_held),
-            // guarantees.md: "and then fails with `Unavailable`"
+            // guarantees.md#when-a-call-fails-or-a-lock-is-lost: and then fails with `Unavailable`
             (Outcome::Unavailable, None) => self
                 .each_node(|node| self.outages(call, node))
                 .during(period)
@@ -126,7 +126,7 @@ impl Judge<'_> {
             // Where some nodes lack the key, a single outage can leave it open whether a majority has it.
             (Outcome::Unavailable, Some(_)) => (0..self.settings.nodes)
                 .any(|node| cause(&self.outages(call, node), period).is_some()),
-            // guarantees.md: "may fail with `TooSlow` or `Unavailable`"
+            // guarantees.md#when-a-call-fails-or-a-lock-is-lost: may fail with `TooSlow` or `Unavailable`
             (Outcome::TooSlow, _) => cause(&self.pauses(call.process), period).is_some(),
             (Outcome::TicketLost, Some(ticket)) => {
                 self.on_majority(|node| self.key_ends(call, ticket, node) <= period.end)
@@ -135,7 +135,7 @@ impl Judge<'_> {
         }
     }
 
-    /// settings.md: "A call ends with its last attempt or at the end of `wait`, whichever comes first"
+    /// settings.md#retry: A call ends with its last attempt or at the end of `wait`, whichever comes first
     fn patience(&self, call: &Call) -> Result<(), String> {
         let (settings, took) = (self.settings, call.period.end - call.period.start);
         // `Client::attach` tries "for at most the ticket's TTL", after which the lease is over.
@@ -177,8 +177,8 @@ impl Judge<'_> {
             return self
                 .each_node(|node| [self.outages(call, node), self.rivals(call, node)].concat());
         };
-        // redis.md: "can be attached if its key is on a majority with votes"
-        // redis.md: "it is also enough that all nodes answer and have its key"
+        // redis.md#new-and-restarted-nodes: can be attached if its key is on a majority with votes
+        // redis.md#new-and-restarted-nodes: it is also enough that all nodes answer and have its key
         let has_own_key = |node| {
             cause(&self.dialling(call.process, node), &call.period).is_none()
                 && self.key_ends(call, ticket, node) > call.period.end
@@ -201,7 +201,7 @@ impl Judge<'_> {
         let mut outages = self.link_for_calls(call.process, node);
         outages.extend(self.without_vote(call.process, node));
         // A waiter finds a dead connection only with its next request.
-        // protocol.md: "In case notifications are lost"
+        // protocol.md#p12-waiters-are-woken-by-the-release: In case notifications are lost
         if self.meets_rival(call) {
             let unnoticed = self.settings.extend_every().max(secs(2)) + self.recovery();
             let cuts = self.faults(node).filter(|fault| {
@@ -223,7 +223,7 @@ impl Judge<'_> {
         let End::Detached { valid_until } = hold.end else {
             unreachable!("a ticket comes from a detached hold");
         };
-        // redis.md: "Nodes that are emptied in turn also lose tickets"
+        // redis.md#server-settings: Nodes that are emptied in turn also lose tickets
         let emptied = |node, since| {
             let losses = self
                 .restarts(node)

@@ -25,7 +25,7 @@ impl Judge<'_> {
     }
 
     /// A second holder needs bad luck, so a grant that comes too early is wrong even without one.
-    /// guarantees.md: "A node that may have forgotten a lock has no vote until that lock has expired"
+    /// guarantees.md#is-redlock-safe: A node that may have forgotten a lock has no vote until that lock has expired
     pub(super) fn had_votes(&self, call: &Call) -> Result<(), String> {
         let now = call.period.end;
         // The round may be that of an earlier caller, which has handed the lock over, or be older than a pause.
@@ -62,7 +62,7 @@ impl Judge<'_> {
     }
 
     /// Whether a client may have taken the nodes for a new set, so recently that they would otherwise have no vote `now`.
-    /// guarantees.md: "All Redis nodes lose their data, and no running client sees it"
+    /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and no running client sees it
     fn looked_new(&self, now: Duration) -> bool {
         let (settings, nodes) = (self.settings, self.settings.nodes);
         let founds = |process: ProcessId| {
@@ -83,7 +83,7 @@ impl Judge<'_> {
             }
             match (0..nodes).filter(|&node| !is_new(node)).collect::<Vec<_>>()[..] {
                 [] => true,
-                // guarantees.md: "one may be unreachable instead"
+                // guarantees.md#redis-and-valkey: one may be unreachable instead
                 [old] => {
                     nodes >= 5
                         && cause(
@@ -135,7 +135,7 @@ impl Judge<'_> {
 
     /// Whether `process` may hold a lease of a replaced server. Once the new server has a vote, only a fault that has
     /// stopped its probes explains that.
-    /// guarantees.md: "A replaced server keeps running"
+    /// guarantees.md#every-set-up: A replaced server keeps running
     fn stayed_on_old_server(&self, process: ProcessId, now: Duration) -> bool {
         let lease = now.saturating_sub(self.settings.lease())..now;
         (0..self.settings.nodes).any(|node| {

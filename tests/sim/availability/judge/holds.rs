@@ -44,7 +44,7 @@ impl Judge<'_> {
         }
     }
 
-    /// protocol.md: "reports a rollback or release that no quorum has confirmed"
+    /// protocol.md#p3-a-failed-round-is-rolled-back: reports a rollback or release that no quorum has confirmed
     pub(super) fn close(&self, close: &Close) -> Verdict {
         let (holds, calls) = (self.history.holds.iter(), self.history.calls.iter());
         // A ticket's keys outlive the client that has detached or renewed them.
@@ -62,7 +62,7 @@ impl Judge<'_> {
         self.confirmation(close.process, &close.period, close.is_ok)
     }
 
-    /// guarantees.md: "is lost if the outage lasts to its deadline"
+    /// guarantees.md#when-a-call-fails-or-a-lock-is-lost: is lost if the outage lasts to its deadline
     fn expiry(&self, hold: &Hold) -> Result<(), String> {
         let held_until = match hold.end {
             End::Released { began, .. } => began,
@@ -86,7 +86,7 @@ impl Judge<'_> {
         let limit = if (0..self.settings.nodes).all(|node| self.is_sound(process, node, period)) {
             period.start + self.settings.node_timeout()
         } else {
-            // protocol.md: "the client repeats a release or a query once"
+            // protocol.md#reconnecting: the client repeats a release or a query once
             self.has_run(process, period.start, self.recovery() * 2)
         };
         require(period.end <= limit, "late return")?;
@@ -120,7 +120,7 @@ impl Judge<'_> {
                 .concat()
             })
         };
-        // guarantees.md: "is lost if the outage lasts to its deadline"
+        // guarantees.md#when-a-call-fails-or-a-lock-is-lost: is lost if the outage lasts to its deadline
         let due = deadline.saturating_sub(settings.notice())..deadline;
         // The time for a retry is allowed only if the regular extension could fail.
         let regular = due.start.saturating_sub(settings.extend_every())..due.start;
@@ -132,7 +132,7 @@ impl Judge<'_> {
             !self.on_majority(is_extended),
             "needless loss, since a quorum could answer the regular extension",
         )?;
-        // guarantees.md: "is lost only if the replies miss its deadline"
+        // guarantees.md#when-a-call-fails-or-a-lock-is-lost: is lost only if the replies miss its deadline
         for patience in once(ms(0)).chain(STALLS) {
             // An extension that fails is retried after a pause, and a slow reply may follow that of an earlier request.
             let needed = settings.lease() / 5 + (settings.round_trip + patience) * 2;
@@ -146,14 +146,14 @@ impl Judge<'_> {
     }
 
     /// When `node` could not extend `hold` for lack of a vote.
-    /// redis.md: "is extended by the nodes that confirmed it while they had a vote"
+    /// redis.md#new-and-restarted-nodes: is extended by the nodes that confirmed it while they had a vote
     fn uncounted(&self, hold: &Hold, node: usize) -> Vec<Obstacle> {
         let settings = self.settings;
         // In this time a reachable node confirms an extension.
         let cycle = settings.extend_every() + settings.node_timeout();
         let link = self.link(hold.process, node, ms(0));
         let outages = merge(&link, cycle);
-        // redis.md: "unless they were down for longer than"
+        // redis.md#new-and-restarted-nodes: unless they were down for longer than
         let is_too_long = |outage: &&Period| {
             let is_restart = self
                 .restarts(node)

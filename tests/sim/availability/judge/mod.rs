@@ -2,7 +2,7 @@
 //!
 //! `nodes.rs` works out when a process could not use a node, and `rivals.rs` when another caller was in its way.
 //! `calls.rs`, `holds.rs` and `exclusion.rs` judge the results by that. An allowance applies only if its fault happened.
-//! Each excuse quotes the manual, in the form `page.md: "words"`, and a test checks the quotations.
+//! Each excuse cites the manual, in the form `page.md#section: statement`, and a test checks that the section exists.
 
 mod calls;
 mod exclusion;

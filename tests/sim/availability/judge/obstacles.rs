@@ -21,7 +21,7 @@ pub struct Obstacles(pub Vec<Vec<Obstacle>>);
 
 impl Obstacles {
     /// Why no majority was usable throughout `period`.
-    /// guarantees.md: "add up, and matter only if the remaining nodes are no majority"
+    /// guarantees.md#when-a-call-fails-or-a-lock-is-lost: add up, and matter only if the remaining nodes are no majority
     pub fn during(&self, period: &Period) -> Option<Cause> {
         let mut causes: Vec<Cause> = self
             .0

@@ -21,7 +21,7 @@ impl Judge<'_> {
             .collect();
         let with_handover = |taken: Period| {
             let mut handover = self.settings.round_trip * 4;
-            // settings.md: "A free lock is taken within 2 s, however many waiters are dead or paused"
+            // settings.md#waiting-for-a-lock: A free lock is taken within 2 s, however many waiters are dead or paused
             if absent.iter().any(|waiter| waiter.period.start <= taken.end) {
                 handover = (handover + secs(2)).saturating_sub(self.reaction());
             }
@@ -55,7 +55,7 @@ impl Judge<'_> {
     ) -> usize {
         // A release or a rollback may still be on its way.
         let lately = at.saturating_sub(self.settings.round_trip * 2)..at;
-        // protocol.md: "reserves the lock for its *turn*"
+        // protocol.md#p32-clients-take-turns-in-a-queue-that-is-only-a-hint: reserves the lock for its *turn*
         let is_asking = calls.clone().any(|call| {
             overlap(&call.period, &lately) || call.period.start <= at && self.may_miss_turn(call)
         });
@@ -78,7 +78,7 @@ impl Judge<'_> {
     ) -> Vec<Period> {
         let settings = self.settings;
         let expiry = settings.on_slowest_clock(settings.lease()) + settings.round_trip;
-        // guarantees.md: "keys that a dead or disconnected holder left, for up to their `ttl`"
+        // guarantees.md#when-a-call-fails-or-a-lock-is-lost: keys that a dead or disconnected holder left, for up to their `ttl`
         let left_behind = |process, used: Period| {
             let used = used.start..used.end + settings.round_trip;
             let link = self.link(process, node, ms(0));

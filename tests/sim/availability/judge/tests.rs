@@ -439,7 +439,7 @@ fn slow_attempts_on_healthy_nodes() {
 
 /// An excuse must not outlive the sentence that grants it.
 #[test]
-fn quotations_are_in_the_manual() {
+fn cited_sections_are_in_the_manual() {
     let sources = [
         include_str!("calls.rs"),
         include_str!("exclusion.rs"),
@@ -449,19 +449,16 @@ fn quotations_are_in_the_manual() {
         include_str!("rivals.rs"),
     ]
     .concat();
-    let quotations = sources.lines().filter_map(|line| {
-        line.split_once("// ")?
-            .1
-            .strip_suffix('"')?
-            .split_once(".md: \"")
+    let citations = sources.lines().filter_map(|line| {
+        let (link, _) = line.split_once("// ")?.1.split_once(": ")?;
+        link.split_once(".md#")
     });
-    let (found, missing): (Vec<_>, Vec<_>) = quotations.partition(|(page, words)| {
+    let (found, missing): (Vec<_>, Vec<_>) = citations.partition(|(page, anchor)| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("docs/{page}.md"));
-        let text = std::fs::read_to_string(path).unwrap();
-        text.split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ")
-            .contains(words)
+        let text = std::fs::read_to_string(path).unwrap().to_lowercase();
+        let letters = |text: &str| text.replace(|c: char| !c.is_alphanumeric(), "");
+        let mut headings = text.lines().filter(|line| line.starts_with('#'));
+        headings.any(|heading| letters(heading) == letters(anchor))
     });
     assert!(!found.is_empty() && missing.is_empty(), "{missing:#?}");
 }
