@@ -276,6 +276,9 @@ impl Notification {
     }
 }
 
+/// A node's time is read with the first request after this interval, or more often.
+pub(crate) const TIME_EVERY: Duration = Duration::from_millis(100);
+
 /// What a connection reports to the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {

@@ -284,3 +284,20 @@ fn common_jump_ends_only_the_waits_for_jumps() {
     }
     assert_eq!(guard.loss(), None);
 }
+
+/// The step falls between the two nodes' readings, and ends the only lease whose extensions would read them again.
+#[test]
+fn common_jump_between_two_readings_costs_no_vote() {
+    let world = world(3);
+    world.server(2).kill();
+    world.server(1).latency(ms(20), ms(20));
+    let me = client(&world);
+    let guard = hold(&world, &me, false);
+    run(&world, NOTICED);
+    let extended = world.spawn(me.0, async move { guard.extend().await });
+    run(&world, ms(10));
+    step_all(&world, HOUR);
+    assert!(finish(&world, &extended, TTL).is_err());
+    run(&world, ms(600));
+    assert_eq!(votes(&world, &me), 2);
+}

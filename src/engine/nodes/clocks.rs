@@ -5,9 +5,11 @@ use std::time::Duration;
 use super::clock_rates::ClockRates;
 use super::{Nodes, WARN_EVERY};
 use crate::clock::Instant;
+use crate::engine::id::LockId;
 use crate::engine::log_event::LogEvent;
 use crate::engine::outbox::Outbox;
 use crate::engine::spec::EngineConfig;
+use crate::proto::{AdminOp, Op, TIME_EVERY};
 use crate::quorum::clock_rate::Reading;
 use crate::quorum::{ClockJumps, ClockMonitor, Gain, Quorum};
 
@@ -22,9 +24,11 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(config: &EngineConfig, quorum: Quorum) -> Self {
+        // After this time, a request yields a reading that is newer than the jump.
+        let patience = config.node_timeout.max(TIME_EVERY);
         Clocks {
             monitor: ClockMonitor::new(quorum.nodes(), config.drift, config.ttl),
-            jumps: ClockJumps::new(quorum, config.node_timeout, config.restart_delay),
+            jumps: ClockJumps::new(quorum, patience, config.restart_delay),
             rates: ClockRates::new(config),
             next_warning: vec![Instant::default(); quorum.nodes()],
             ttl: config.ttl,
@@ -78,6 +82,9 @@ impl Nodes {
             // The node may be waiting already, and without a restart guard it keeps its vote.
             if self.voters(now) != voters {
                 outbox.log(LogEvent::ClockSet { node });
+                // The other nodes may have jumped just after their last readings. A client without a quorum of votes
+                // sends no rounds, so it would not find that out.
+                outbox.request(self.healthy(now), LockId::NONE, &Op::Admin(AdminOp::Time));
             }
         }
     }

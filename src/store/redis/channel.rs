@@ -27,7 +27,7 @@ use crate::clock::Instant;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
     AdminOp, AdminReply, Credentials, Event, Fault, FaultKind, KeyState, NodeIdentity,
-    Notification, Op, PendingRelease, Reply, RequestId, Work,
+    Notification, Op, PendingRelease, Reply, RequestId, TIME_EVERY, Work,
 };
 
 /// A result from the channel that the connection has to act on.
@@ -96,9 +96,6 @@ pub(crate) struct RedisChannel {
 /// A long write reads the marker after each this many requests, which fill half of TCP's initial window. Otherwise its
 /// first reply would be held back until TCP had delivered its last request.
 const MAX_UNCHECKED: usize = 24;
-
-/// The server's time is read with the first request after this interval.
-const TIME_EVERY: Duration = Duration::from_millis(100);
 
 impl RedisChannel {
     /// A channel whose transport is not open yet.
