@@ -711,25 +711,25 @@ impl Engine {
         else {
             return;
         };
-        // This process may have been paused. A round that spans the pause cannot know how long the keys that it set
-        // earlier will last, on any node, so it starts again.
-        let has_grants = |entry: &LockEntry| {
-            entry
-                .round()
-                .is_some_and(|round| !round.tally().granted().is_empty())
-        };
-        for id in self.table.ids_where(has_grants) {
-            self.with_lock(id, now, |lock| lock.restart_round(now));
-        }
-        self.renewals.restart(&mut self.common, now);
-        let (mut had_key, mut cuts) = (false, Vec::new());
-        for lease in self.table.leases_mut() {
-            had_key |= lease.relies_on(node, received);
-            let cut = lease.on_gain(node, gain.at_most);
-            if !cut.is_zero() {
-                cuts.push((lease.hold_id().lock(), cut));
+        let (mut had_key, mut stale, mut cuts) = (false, Vec::new(), Vec::new());
+        for entry in self.table.entries_mut() {
+            if let Some(round) = entry.round_mut() {
+                round.on_gain(gain.at_most);
+                if round.tally().is_stale(now) {
+                    stale.push(LockId::of(round.id()));
+                }
+            } else if let Some(lease) = entry.lease_mut() {
+                had_key |= lease.relies_on(node, received);
+                let cut = lease.on_gain(node, gain.at_most);
+                if !cut.is_zero() {
+                    cuts.push((lease.hold_id().lock(), cut));
+                }
             }
         }
+        for id in stale {
+            self.with_lock(id, now, |lock| lock.restart_round(now));
+        }
+        self.renewals.on_gain(gain.at_most, &mut self.common, now);
         for (id, cut) in cuts {
             self.with_lock(id, now, |lock| lock.cut_lease(cut, received));
         }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::broken;
 use super::command::{AcquireKind, Renew};
@@ -104,14 +105,14 @@ impl Renewals {
         }
     }
 
-    /// Starts again the rounds that have renewed a key, because a clock has gained since (P5).
-    pub(super) fn restart(&mut self, common: &mut CommonState, now: Instant) {
+    /// Takes a clock's gain off the rounds in flight, and starts those again that it has made stale (P5).
+    pub(super) fn on_gain(&mut self, gain: Duration, common: &mut CommonState, now: Instant) {
         for (at, id) in mem::take(&mut self.timeouts) {
-            if self
-                .rounds
-                .get(&id)
-                .is_some_and(|(_, round)| round.tally().granted().is_empty())
-            {
+            let Some((_, round)) = self.rounds.get_mut(&id) else {
+                continue;
+            };
+            round.on_gain(gain);
+            if !round.tally().is_stale(now) {
                 self.timeouts.insert((at, id));
             } else if let Some((call, _)) = self.rounds.remove(&id) {
                 self.send(call, common, now);

@@ -11,6 +11,8 @@
 //! whether so many do that a retry is pointless. Likewise, if some nodes refuse writes, it continues until it is clear
 //! whether they leave a quorum. In no other case does a round wait for a slow or dead node.
 
+use std::time::Duration;
+
 use super::nodes::{NodeSet, Quorum};
 use super::timing::Timing;
 use crate::clock::Instant;
@@ -62,6 +64,8 @@ pub(crate) struct Round {
     quorum: Quorum,
     timing: Timing,
     started: Instant,
+    /// The sum of the clocks' gains since the first grant.
+    gained: Duration,
     sent: NodeSet,
     granted: NodeSet,
     refused: NodeSet,
@@ -81,6 +85,7 @@ impl Round {
             quorum,
             timing,
             started: now,
+            gained: Duration::ZERO,
             sent: NodeSet::EMPTY,
             granted: NodeSet::EMPTY,
             refused: NodeSet::EMPTY,
@@ -159,6 +164,32 @@ impl Round {
         }
     }
 
+    /// Records a gain of any node's clock, which comes off the validity (P5). It may be a pause of this process, which
+    /// has aged the keys on all nodes that have granted.
+    pub(crate) fn on_gain(&mut self, gain: Duration) {
+        if !self.granted.is_empty() {
+            self.gained = self.gained.saturating_add(gain);
+        }
+    }
+
+    /// By how much gains have shortened the validity.
+    pub(crate) fn gained(&self) -> Duration {
+        self.gained
+    }
+
+    /// Whether the round should start again, because gains have cost more validity than the slowest round would, or
+    /// have left too little.
+    pub(crate) fn is_stale(&self, now: Instant) -> bool {
+        self.gained > self.timing.node_timeout()
+            || !self.gained.is_zero() && !self.has_validity(now)
+    }
+
+    fn has_validity(&self, now: Instant) -> bool {
+        self.timing
+            .validity(self.started, now.after(self.gained))
+            .is_some()
+    }
+
     /// The nodes that have answered.
     pub(crate) fn answered(&self) -> NodeSet {
         let grants = self.granted.or(self.refused);
@@ -181,11 +212,11 @@ impl Round {
     pub(crate) fn verdict(&self, now: Instant, counted: NodeSet) -> Verdict {
         let grants = self.granted.and(counted);
         if self.quorum.reached_by(grants) {
-            return match self.timing.validity(self.started, now) {
-                Some(_) => Verdict::Granted {
-                    deadline: self.timing.deadline(self.started),
+            return match self.has_validity(now) {
+                true => Verdict::Granted {
+                    deadline: self.timing.deadline(self.started).before(self.gained),
                 },
-                None => Verdict::Failed(Shortfall::TooSlow),
+                false => Verdict::Failed(Shortfall::TooSlow),
             };
         }
         let waiting = self.quorum.all().minus(self.answered());

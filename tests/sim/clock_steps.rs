@@ -178,6 +178,46 @@ fn guard_survives_steady_drift() {
     }
 }
 
+/// A busy client reads a gain of the near node more often than a distant node can answer a round.
+#[test]
+fn steady_drift_of_a_near_node_delays_no_round() {
+    let world = world(3);
+    world.server(0).latency(ms(0), ms(0));
+    world.server(0).run_fast(50_000);
+    (1..3).for_each(|node| world.server(node).latency(ms(75), ms(75)));
+    let me = client(&world);
+    let mut calls = Vec::new();
+    for number in 0..200 {
+        let lock = me.1.lock(format!("job {number}"));
+        calls.push(world.spawn(me.0, async move { lock.try_acquire().await }));
+        run(&world, ms(20));
+    }
+    // The last calls are still under way.
+    for call in &calls[..180] {
+        assert!(finish(&world, call, ms(0)).unwrap().is_held());
+    }
+    world.end();
+}
+
+/// One node sets the key and then steps, while the round still waits for the other node of its quorum.
+#[test]
+fn pending_round_keeps_the_cut() {
+    for step in [ms(300), ms(900)] {
+        let world = world(2);
+        let me = client(&world);
+        run(&world, NOTICED);
+        world.server(1).latency(ms(200), ms(200));
+        let call = world.spawn(me.0, me.1.lock(JOB).into_future());
+        run(&world, ms(150));
+        world.server(0).step_forward(step);
+        keep_busy(&world, &me);
+        let guard = finish(&world, &call, TTL).unwrap();
+        let (left, keys) = (guard.remaining(), quorum_left(&world, 2));
+        assert!(left <= keys && keys <= left + SLACK, "{left:?} of {keys:?}");
+        world.end();
+    }
+}
+
 /// The nodes have set the keys by their new time, also those whose readings arrive after the quorum's.
 #[test]
 fn step_before_the_grant_cuts_nothing() {

@@ -319,6 +319,11 @@ impl PendingRound {
         }
     }
 
+    /// See [`Round::on_gain`].
+    pub(crate) fn on_gain(&mut self, gain: Duration) {
+        self.tally.on_gain(gain);
+    }
+
     /// Evaluates the votes so far, and sends further requests if the result depends on them.
     pub(crate) fn decide(&mut self, common: &mut CommonState, now: Instant) -> Decision {
         self.resumes = None;

@@ -16,6 +16,26 @@ fn round(nodes: usize) -> (Round, NodeSet) {
     (round, quorum.all())
 }
 
+/// Whichever node shows a gain, the first key may have aged by all of it.
+#[test]
+fn gains_after_the_first_grant_come_off_the_validity() {
+    let (mut round, all) = round(3);
+    round.on_gain(ms(5_000));
+    round.vote(0, Ballot::Granted);
+    round.on_gain(ms(20));
+    round.vote(1, Ballot::Granted);
+    round.on_gain(ms(30));
+    let deadline = at(1_038);
+    assert_eq!(round.verdict(at(110), all), Verdict::Granted { deadline });
+    assert_eq!(
+        round.verdict(deadline, all),
+        Verdict::Failed(Shortfall::TooSlow)
+    );
+    assert!(!round.is_stale(at(110)) && round.is_stale(deadline));
+    round.on_gain(ms(1));
+    assert!(round.is_stale(at(110)));
+}
+
 /// How a node behaves in the exhaustive test.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Part {
