@@ -194,7 +194,20 @@ pub(crate) fn describe_holder(status: &Status) -> String {
             "blocked by data that is not a lock".to_owned()
         }
         (LockState::Split, _) => "split: no client has a quorum, and no quorum is free".to_owned(),
-        _ => format!("unknown: {}", unread_nodes(status)),
+        _ => describe_unknown(status),
+    }
+}
+
+/// Describes a lock whose state depends on nodes that could not be read.
+fn describe_unknown(status: &Status) -> String {
+    let keys = status.nodes.iter().map(|node| &node.state);
+    let held = keys.filter(|key| matches!(key, KeyState::Lock { .. } | KeyState::Shared { .. }));
+    let (all, unread) = (status.nodes.len(), unread_nodes(status));
+    match held.count() {
+        0 => format!("unknown: {unread}"),
+        held => format!(
+            "unknown: held on {held} of {all} nodes, and perhaps on those that failed: {unread}"
+        ),
     }
 }
 

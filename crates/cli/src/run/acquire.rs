@@ -203,12 +203,13 @@ async fn acquire_and_keep(plan: &Plan<'_>, out: Out) -> Result<Outcome, JobError
 }
 
 async fn acquire_if_due(plan: &Plan<'_>) -> Result<Outcome, JobError> {
+    let keeps_without_wait = plan.args.at_least.is_some() && plan.args.wait().is_none();
     Ok(match &plan.call {
         Some(call) => match call.job.start().await? {
             JobStart::Due(guard, run) => Outcome::Held(guard, Some(run)),
             JobStart::Skipped(skip) => Outcome::Skipped(skip),
         },
-        None if plan.once || plan.args.skips_if_held() => {
+        None if plan.once || plan.args.skips_if_held() || keeps_without_wait => {
             Outcome::Held(try_when_connected(plan).await?, None)
         }
         None => Outcome::Held(plan.lock.acquire().await?, None),

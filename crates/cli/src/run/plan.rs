@@ -40,7 +40,7 @@ pub(super) struct Plan<'a> {
     pub(super) attempts: Option<(u32, Origin)>,
     /// Whether the run waits for the votes of restarted nodes beyond `wait`.
     pub(super) waits_for_votes: bool,
-    /// How long a single try is repeated while too few nodes can be reached.
+    /// How long a run that does not wait for a holder repeats its tries while too few nodes can be reached.
     pub(super) connect_wait: Duration,
     /// The `max_hold` setting, or `None` for "forever".
     pub(super) max_hold: Option<Duration>,
@@ -118,7 +118,7 @@ impl<'a> Plan<'a> {
         // A job may start before its proxy or its network. It must not get the lock so late that the `--at-least` of
         // another host's run is over.
         let limits = wait.into_iter().chain(args.at_least.map(|span| span / 2));
-        let connect_wait = if has_limit_flag {
+        let connect_wait = if wait_flag.is_some() {
             Duration::ZERO
         } else {
             limits.fold(MAX_CONNECT_WAIT, Duration::min)

@@ -1,4 +1,4 @@
-//! Reports the skipped runs of scheduled jobs. Only a punctual duplicate is skipped in silence.
+//! Reports skipped runs. Of a scheduled job's runs, only a punctual duplicate is skipped in silence.
 
 use std::time::Duration;
 
@@ -52,9 +52,13 @@ pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
 
 /// Reports that a scheduled job was skipped because the lock stayed held for the whole wait. If another host has
 /// started the run for the same scheduled time, a punctual call reports its skip only with `--verbose`. Otherwise
-/// that run may be missed altogether.
+/// that run may be missed altogether. A command without a schedule reports its skip only with `--verbose`.
 pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
     let Some(call) = plan.call.as_ref().filter(|_| !plan.args.quiet) else {
+        if plan.args.verbose {
+            let text = |holder: &str| format!("skipped {}: {holder}", plan.name());
+            report_holder(plan, out, "skipped", text).await;
+        }
         return;
     };
     let state = match call.job.has_started().await {

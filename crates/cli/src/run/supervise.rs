@@ -243,8 +243,8 @@ impl Supervisor<'_> {
         let text = if self.plan.args.signal_main {
             format!(
                 "the main process has ended, and what it left running gets KILL to free lock {name}: {named}; \
-                 raise --grace ({:.1?}) if that needs more time after TERM",
-                self.grace
+                 raise --grace ({}) if that needs more time after TERM",
+                humantime::format_duration(Duration::from_millis(self.grace.as_millis() as u64))
             )
         } else {
             format!(

@@ -84,3 +84,45 @@ fn unusable_attempts_flag_is_refused() {
         assert!(done.err.contains("--attempts"), "{done:?}");
     }
 }
+
+#[test]
+fn attempts_flag_keeps_the_wait_for_unreachable_nodes() {
+    for kind in ["--if-held skip", "--at-least 1m"] {
+        let site = Site::start(1);
+        site.cluster[0].kill();
+        let limited = start(&site, &format!("{kind} --attempts 2 --wait 100ms"));
+        assert_eq!(limited.finish().code(), 69, "{kind}");
+        let mut run = start(&site, &format!("{kind} --attempts 2"));
+        assert!(!eventually(1000 * MS, || run.has_ended()), "{kind}");
+        site.cluster[0].restart_empty();
+        let done = run.finish();
+        assert_eq!((done.code(), &*done.out), (0, "ran\n"), "{done:?}");
+    }
+}
+
+#[test]
+fn skip_names_the_holder_only_if_verbose() {
+    let site = occupied_site();
+    assert_eq!(start(&site, "--if-held skip").finish().err, "");
+    let done = start(&site, "--if-held skip --verbose").finish();
+    assert_eq!(done.code(), 0);
+    assert!(done.err.contains("skipped \"job\": held by"), "{done:?}");
+}
+
+#[test]
+fn refusal_names_the_keys_of_a_holder_whose_majority_includes_a_failed_node() {
+    let site = Site::start(3);
+    // New nodes have no votes until a client has seen them all.
+    assert_eq!(
+        site.spawn_patient(&["run", "first", "true"])
+            .finish()
+            .code(),
+        0
+    );
+    site.occupy("job", 10 * LIMIT);
+    site.cluster[0].probe().command(&["DEL", &key("job")]);
+    site.cluster[2].kill();
+    let done = start(&site, "--attempts 2").finish();
+    assert_eq!(done.code(), 75, "{done:?}");
+    assert!(done.err.contains("held on 1 of 3 nodes"), "{done:?}");
+}
