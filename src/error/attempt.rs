@@ -72,7 +72,8 @@ impl Attempt {
         self.needed
     }
 
-    /// The total number of rounds. An attempt behind another caller of the same client needs none.
+    /// The total number of rounds. An attempt behind another caller of the same client needs none, and neither
+    /// does one while too few nodes are connected. For a set or a semaphore, this counts only the last request.
     #[must_use]
     pub fn rounds(&self) -> u32 {
         self.rounds
@@ -181,7 +182,11 @@ impl Attempt {
         }
         self.failures().write_groups("", f)?;
         if self.headline == Headline::Unavailable && granted >= needed {
-            f.write_str("; the nodes' clocks are too far apart for a fencing token, or were at an earlier request")?;
+            f.write_str("; ")?;
+            if self.count(|vote| vote.fault() == Some(FaultKind::Timeout)) > 0 {
+                f.write_str("a node hung before a quorum had stored the token, or ")?;
+            }
+            f.write_str("the nodes' clocks are too far apart for a fencing token, or were at an earlier request")?;
         }
         Ok(())
     }
@@ -374,6 +379,10 @@ mod tests {
         let text = |votes| attempt(Headline::Unavailable, votes).to_string();
         assert!(text(vec![Vote::Granted; 5]).contains("clocks are too far apart"));
         let failed = Vote::Failed(FaultKind::Timeout.into());
+        // A node that hangs during the raise of its register has the same effect.
+        let most = [vec![Vote::Granted; 4], vec![failed.clone()]].concat();
+        assert!(text(most).contains("a node hung"));
+        assert!(!text(vec![Vote::Granted; 5]).contains("a node hung"));
         let some = [vec![Vote::Granted; 2], vec![failed; 3]].concat();
         assert!(!text(some).contains("clocks"));
     }

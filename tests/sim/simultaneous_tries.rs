@@ -278,7 +278,14 @@ fn leftover_keys_are_not_reported_as_a_holder() {
         let attempt = world.spawn(me.0, async move { lock.acquire_unless_held().await });
         let outcome = match finish(&world, &attempt, 2 * TTL) {
             Ok(_) => "acquired",
-            Err(AcquireError::Unavailable(_)) => "unavailable",
+            Err(AcquireError::Unavailable(attempt)) => {
+                // The error describes all tries, and not only the last.
+                assert!(
+                    attempt.rounds() > 10 && attempt.waited() > ms(1_000),
+                    "{attempt}"
+                );
+                "unavailable"
+            }
             Err(error) => panic!("{error}"),
         };
         assert_eq!(outcome, expected);

@@ -73,10 +73,12 @@ impl Lock {
     }
 
     pub(crate) async fn claim_unless_held(&self) -> Result<Guard, AcquireError> {
-        let mut outcome = self.acquire().await;
         let Some(part) = self.parts().first() else {
-            return outcome;
+            return self.acquire().await;
         };
+        let clock = part.core.source().clock.clone();
+        let (started, mut rounds) = (clock.now(), 0);
+        let mut outcome = self.acquire().await;
         if matches!(outcome, Err(AcquireError::Unavailable(_)))
             && self.wait_limit().is_zero()
             && await_lookups(part).await?
@@ -88,6 +90,8 @@ impl Lock {
             let Err(AcquireError::Contended(mut attempt)) = outcome else {
                 return outcome;
             };
+            rounds = attempt.rounds.saturating_add(rounds);
+            (attempt.rounds, attempt.waited) = (rounds, clock.now().since(started));
             let nodes = Broadcaster::start(&part.core)?;
             if let Target::All(_) = self.target {
                 nodes.sleep(SETTLE_TIME).await?;

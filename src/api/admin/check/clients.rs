@@ -72,8 +72,7 @@ impl Client {
         let measured = format!(
             "lock {name} has a lease of {left}, but max_ttl is {max_ttl} here: it can get a second holder after nodes restart"
         );
-        let remedy =
-            "none if its holder sets long_leases; otherwise give all clients the same max_ttl";
+        let remedy = "none if its holder sets long_leases; otherwise give all clients the same max_ttl and restart_guard";
         Some(Finding::note(measured, remedy))
     }
 }
