@@ -24,7 +24,7 @@ fn library() -> &'static PathBuf {
         let built = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .arg(&library)
-            .arg(source)
+            .args([source, "-ldl"])
             .output()
             .expect("this test needs a C compiler");
         assert!(built.status.success(), "{built:?}");
