@@ -86,11 +86,14 @@ impl Schedule {
         self.valid_until.after(LEAD)
     }
 
-    /// Takes `span` off the validity, and brings the next extension forward by as much.
-    pub(crate) fn cut(&mut self, span: Duration) {
+    /// Takes `span` off the validity, and brings the next extension forward by as much, to within a [`tick`]. The
+    /// extension moves in whole ticks, because steady drift would otherwise break up the batches of many leases.
+    pub(crate) fn cut(&mut self, span: Duration, extend_every: Option<Duration>) {
+        let tick = extend_every.map_or(Duration::ZERO, tick);
+        let before = self.valid_until.floor(tick);
         self.valid_until = self.valid_until.before(span);
         if !self.extending() {
-            self.next = self.next.before(span);
+            self.next = self.next.before(before.since(self.valid_until.floor(tick)));
         }
     }
 
@@ -188,7 +191,7 @@ fn due(started: Instant, every: Duration) -> Instant {
 }
 
 /// The granularity of the times at which extensions are due. All leases of a client round down to it, so that many
-/// extensions reach a node in one pipeline. An extension is at most a 64th of its period early, and never late.
+/// extensions reach a node in one pipeline. An extension is at most a 64th of its period early.
 fn tick(every: Duration) -> Duration {
     Duration::from_millis(50).min(every / 64)
 }
@@ -209,6 +212,19 @@ mod tests {
         let lease = lease(None);
         assert_eq!(lease.step(at(0)), Step::Sleep(at(300)));
         assert_eq!(lease.step(at(300)), Step::Extend);
+    }
+
+    #[test]
+    fn small_cuts_add_up_and_keep_the_extension_on_a_tick() {
+        let every = Some(ms(3_200));
+        let mut lease = Schedule::granted(at(0), at(9_930), every, None);
+        for cuts in 1..=100 {
+            lease.cut(ms(7), every);
+            let (due, exact) = (lease.due(), at(3_200 - 7 * cuts));
+            assert_eq!(lease.deadline(), at(9_929 - 7 * cuts));
+            assert_eq!(due, due.floor(ms(50)));
+            assert!(due.since(exact).max(exact.since(due)) < ms(50));
+        }
     }
 
     #[test]
@@ -286,7 +302,7 @@ mod tests {
     #[test]
     fn cut_moves_deadline_and_extension() {
         let mut lease = lease(None);
-        lease.cut(ms(100));
+        lease.cut(ms(100), None);
         assert_eq!(lease.deadline(), at(800));
         assert_eq!(lease.step(at(0)), Step::Sleep(at(200)));
     }
@@ -294,7 +310,7 @@ mod tests {
     #[test]
     fn cut_beyond_max_hold_costs_nothing() {
         let mut lease = lease(Some(500));
-        lease.cut(ms(100));
+        lease.cut(ms(100), None);
         assert_eq!(lease.step(at(0)), Step::Sleep(at(500)));
     }
 

@@ -126,7 +126,7 @@ impl Lease {
         // The gains during the round also bring the first extension forward.
         let uncut = deadline.after(tally.gained());
         let mut schedule = Schedule::granted(started, uncut, terms.extend_every, terms.max_hold);
-        schedule.cut(tally.gained());
+        schedule.cut(tally.gained(), terms.extend_every);
         if let Some(every) = terms.extend_every.filter(|_| common.leases >= SPREAD_STEP) {
             let span = every / 8 * (common.leases / SPREAD_STEP).min(7) as u32;
             // The round's id serves as a random number. Leases that were acquired together have consecutive ids, so the

@@ -113,11 +113,12 @@ impl State {
         }
         let before = self.schedule.keys_needed_until();
         let cut = self.presence.on_gain(node, gain, before);
-        self.schedule.cut(if rule == Rule::EveryGainCuts {
+        let cut = if rule == Rule::EveryGainCuts {
             gain
         } else {
             cut
-        });
+        };
+        self.schedule.cut(cut, None);
         let knows = self.is_knowable && self.nodes.iter().all(|node| node.reply.is_none());
         if knows && self.schedule.keys_needed_until() < before.min(at(self.quorum_expires())) {
             return Err("a needless cut".into());

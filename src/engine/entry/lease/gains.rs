@@ -27,7 +27,7 @@ impl Lease {
         if self.deadline() <= now {
             return None;
         }
-        self.schedule.cut(span);
+        self.schedule.cut(span, self.hold.spec().terms.extend_every);
         if self.deadline() <= now {
             return Some(Loss::Frozen);
         }
