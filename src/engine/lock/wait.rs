@@ -106,6 +106,12 @@ impl LockContext<'_> {
             .first_waiter()
             .is_none_or(|first| first.is_patient(now))
         {
+            // The holder may leave during the outage, so its refusal must not answer a caller afterwards.
+            if let Some(refusal) = &mut self.entry.refusal
+                && refusal.why() == Shortfall::Contended
+            {
+                **refusal = Refusal::no_quorum(&mut self.common.nodes, now);
+            }
             return self.answer_overdue(now);
         }
         let refusal = Refusal::no_quorum(&mut self.common.nodes, now);

@@ -213,3 +213,23 @@ fn finish_turns(scene: &mut Scene) {
         scene.step();
     }
 }
+
+/// The process is paused during an outage, and wakes to find the nodes back and the caller's time over.
+#[test]
+fn refusal_from_before_an_outage_is_not_reported_after_it() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(500)));
+    let round = scene.requests();
+    scene.answer(&round, held_by_another);
+    (0..2).for_each(|node| scene.event(node, Event::Disconnected(refused())));
+    (0..4).for_each(|_| scene.after(ms(100)));
+    let now = scene.now().after(ms(5_000));
+    scene.clock.set(now);
+    for node in 0..2 {
+        let ready = Event::Ready(NodeIdentity::default().into());
+        scene.engine.event(node, ready, now);
+    }
+    scene.step();
+    let outcome = outcome.try_recv().unwrap();
+    assert!(matches!(outcome, Err(AcquireError::Unavailable(_))));
+}
