@@ -667,13 +667,14 @@ impl Engine {
         // Only Redis keeps shared settings. The other stores keep their locks across a restart.
         let has_its_keys = self.common.config.shared.is_none()
             || identity.reload.is_some_and(|reload| reload.from_aof);
+        let data_age = identity.data_age;
         let CommonState { nodes, outbox, .. } = &mut self.common;
         if nodes.on_connected(node, identity, outbox, now, received) {
             (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.common));
             self.common.proposals.clocks.forget(node);
             if self.common.quorum.nodes() == 1 && !has_its_keys {
                 for id in self.table.ids_where(|entry| entry.waiting.is_some()) {
-                    self.with_lock(id, now, |lock| lock.on_only_node_restarted(now));
+                    self.with_lock(id, now, |lock| lock.on_only_node_restarted(data_age, now));
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumlock::testing::world::{ProcessId, Task, World};
+use quorumlock::testing::world::{Dial, ProcessId, Task, World};
 use quorumlock::{AcquireError, Client, Guard};
 
 use crate::common::{JOB, acquire, connected, finish, ms, run, settings};
@@ -65,6 +65,39 @@ fn standby_succeeds_a_dead_holder() {
         scene.world.link(0, 0).swallow();
         restart_after(&scene.world, outage);
         drop(finish(&scene.world, &scene.call, limit).unwrap());
+    }
+}
+
+/// Attempts to connect get lost, so the holder and the standby return up to 2 s after the node. A third client uses the
+/// node at once.
+fn restart_unnoticed(world: &World) {
+    world.server(0).dial(Dial::Dropped);
+    restart_after(world, world.span(ms(1_000), ms(4_000)));
+    world.server(0).dial(Dial::Works);
+    let (process, client) = world.client(settings(world, TTL)).unwrap();
+    let other = world.spawn(process, client.lock("other").acquire());
+    drop(finish(world, &other, ms(100)).unwrap());
+}
+
+#[test]
+fn late_holder_keeps_its_lock() {
+    for seed in 0..60 {
+        let scene = crash(seed, 6 * TTL);
+        restart_unnoticed(&scene.world);
+        run(&scene.world, TTL);
+        assert!(scene.guard.is_held(), "seed {seed}");
+        assert!(!scene.call.has_ended(), "seed {seed}");
+    }
+}
+
+#[test]
+fn late_standby_waits_no_longer_than_a_prompt_one() {
+    for seed in 0..60 {
+        let scene = crash(seed, 6 * TTL);
+        drop(scene.guard);
+        restart_unnoticed(&scene.world);
+        run(&scene.world, ms(2_600));
+        assert!(matches!(scene.call.take(), Some(Ok(_))), "seed {seed}");
     }
 }
 

@@ -14,7 +14,10 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 
 impl LockContext<'_> {
     /// Called when the client has reconnected to its only node, and has found that the node may have lost keys.
-    pub(in crate::engine) fn on_only_node_restarted(&mut self, now: Instant) {
+    ///
+    /// `data_age` is the age of the node's new marker, which the first client to return has written. The holder has had
+    /// that time to reconnect already, so all waiters resume together, however late each of them has reconnected.
+    pub(in crate::engine) fn on_only_node_restarted(&mut self, data_age: Duration, now: Instant) {
         let Some(timing) = self.first_waiter().map(|first| first.spec.terms.timing) else {
             return;
         };
@@ -27,7 +30,7 @@ impl LockContext<'_> {
             .has_served_since(0, now.before(longest_silence));
         let delay = (RECONNECT_PAUSE + timing.node_timeout()).min(timing.ttl());
         if let Some(waiting) = self.waiting().filter(|_| may_be_held) {
-            waiting.on_key_lost(now.after(delay));
+            waiting.on_key_lost(now.after(delay.saturating_sub(data_age)));
         }
     }
 
