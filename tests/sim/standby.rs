@@ -19,8 +19,8 @@ struct Scene {
     call: Task<Result<Guard, AcquireError>>,
 }
 
-/// Kills the node under a holder and a standby, which queues, subscribes or polls, depending on the seed.
-fn crash(seed: u64, wait: Duration) -> Scene {
+/// Starts a holder and a standby, which queues, subscribes or polls, depending on the seed.
+fn start(seed: u64, wait: Duration) -> Scene {
     let world = World::new(seed, 1, false);
     let config = settings(&world, TTL)
         .queue(seed % 3 != 1)
@@ -29,13 +29,18 @@ fn crash(seed: u64, wait: Duration) -> Scene {
     let guard = acquire(&world, &holder);
     let call = world.spawn(standby.0, standby.1.lock(JOB).wait(wait).acquire());
     run(&world, BEFORE);
-    world.server(0).kill();
     Scene {
         world,
         guard,
         standby,
         call,
     }
+}
+
+fn crash(seed: u64, wait: Duration) -> Scene {
+    let scene = start(seed, wait);
+    scene.world.server(0).kill();
+    scene
 }
 
 fn restart_after(world: &World, outage: Duration) {
@@ -74,6 +79,10 @@ fn restart_unnoticed(world: &World) {
     world.server(0).dial(Dial::Dropped);
     restart_after(world, world.span(ms(1_000), ms(4_000)));
     world.server(0).dial(Dial::Works);
+    use_from_new_client(world);
+}
+
+fn use_from_new_client(world: &World) {
     let (process, client) = world.client(settings(world, TTL)).unwrap();
     let other = world.spawn(process, client.lock("other").acquire());
     drop(finish(world, &other, ms(100)).unwrap());
@@ -84,6 +93,25 @@ fn late_holder_keeps_its_lock() {
     for seed in 0..60 {
         let scene = crash(seed, 6 * TTL);
         restart_unnoticed(&scene.world);
+        run(&scene.world, TTL);
+        assert!(scene.guard.is_held(), "seed {seed}");
+        assert!(!scene.call.has_ended(), "seed {seed}");
+    }
+}
+
+/// The other server's marker is older than the outage, so it does not tell how long the holder has had to reconnect.
+#[test]
+fn holder_keeps_its_lock_on_a_server_that_was_in_use() {
+    for seed in 0..30 {
+        let scene = start(seed, 6 * TTL);
+        let server = scene.world.server(0);
+        server.move_name();
+        use_from_new_client(&scene.world);
+        server.dial(Dial::Dropped);
+        run(&scene.world, ms(4_000));
+        server.stop_former();
+        run(&scene.world, ms(1_000));
+        server.dial(Dial::Works);
         run(&scene.world, TTL);
         assert!(scene.guard.is_held(), "seed {seed}");
         assert!(!scene.call.has_ended(), "seed {seed}");

@@ -9,7 +9,8 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::quorum::check_interval;
 
-/// The longest pause between a client's attempts to reach a node that is down or drops packets.
+/// The longest pause between a client's attempts to reach a node that is down or drops packets, with a
+/// `node_timeout` of at most 1 s.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 
 impl LockContext<'_> {
@@ -24,13 +25,15 @@ impl LockContext<'_> {
         // The waiter takes the holder's TTL to be its own. It hears from a running node once in each check interval, so
         // the outage began at most that long after the node's last reply.
         let longest_silence = check_interval(timing.ttl()) + timing.ttl();
-        let may_be_held = self
-            .common
-            .nodes
-            .has_served_since(0, now.before(longest_silence));
-        let delay = (RECONNECT_PAUSE + timing.node_timeout()).min(timing.ttl());
+        let has_served_within = |span| self.common.nodes.has_served_since(0, now.before(span));
+        let may_be_held = has_served_within(longest_silence);
+        let mut delay = (RECONNECT_PAUSE + timing.node_timeout()).min(timing.ttl());
+        // A marker from before the outage does not date its end. The address has moved to a server that was in use.
+        if !has_served_within(data_age) {
+            delay = delay.saturating_sub(data_age);
+        }
         if let Some(waiting) = self.waiting().filter(|_| may_be_held) {
-            waiting.on_key_lost(now.after(delay.saturating_sub(data_age)));
+            waiting.on_key_lost(now.after(delay));
         }
     }
 
