@@ -1,6 +1,7 @@
 //! One busy client: distant nodes, bursts of calls, and many held locks.
 
 mod bursts;
+mod held;
 mod network;
 mod rates;
 
@@ -11,9 +12,7 @@ fn main() {
         ("distant", || on_network(rates::at_a_distance)),
         ("bursts", || on_network(bursts::compare)),
         ("slowdown", || on_network(rates::through_a_slowdown)),
-        ("held", || {
-            harness::runtime().block_on(rates::beside_held_locks())
-        }),
+        ("held", held::compare),
     ]);
 }
 

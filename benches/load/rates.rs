@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use harness::library::{Client, Library, TIMEOUT, TTL, lost, new_name};
-use harness::measure::NodeWork;
 use harness::rounds::quantile;
 use harness::table::{count, header, number};
 use harness::{SECOND, sized};
-use support::{Cluster, running_fast};
 use tokio::task::JoinSet;
 
 use crate::network::{FAST, Network};
@@ -60,59 +58,14 @@ pub async fn through_a_slowdown(network: &Network) {
     }
 }
 
-/// A node's work for the held locks alone, and then the rate of other locks beside them.
-pub async fn beside_held_locks() {
-    header(
-        "on loopback",
-        &format!("held locks | a node's commands a second | its CPU | {RATE_COLUMNS} | locks lost"),
-    );
-    // Each gain of a node's clock visits every lease, so steady drift is the most work for the client.
-    for (library, drifts) in [
-        (Library::Today, false),
-        (Library::Released, false),
-        (Library::Today, true),
-    ] {
-        let servers = Cluster::with(5, |_, server| {
-            if drifts {
-                running_fast(server, 50_000)
-            } else {
-                server
-            }
-        });
-        let clocks = if drifts {
-            ", with all nodes 5 % fast"
-        } else {
-            ""
-        };
-        let client = library.connect(&servers.urls(), TIMEOUT).await;
-        let locks = client.hold_many(sized(100_000, 1_000)).await;
-        // A TTL is a whole number of the intervals between extensions.
-        let (before, span) = (NodeWork::read(&servers), sized(TTL, TTL / 3));
-        tokio::time::sleep(span).await;
-        let work = NodeWork::read(&servers)
-            .minus(before)
-            .per(span.as_secs_f64());
-        println!(
-            "| {library}{clocks} | {} | {} | {:.1} % | {} | {} |",
-            count(locks.len()),
-            number(work.commands),
-            work.cpu_millis / 10.0,
-            measure(&client, 50).await.cells(),
-            lost(&locks),
-        );
-        // Its releases must not run during the next version's measurement.
-        client.close().await;
-    }
-}
+pub const RATE_COLUMNS: &str = "pairs a second | p99 of an acquire | failed";
 
-const RATE_COLUMNS: &str = "pairs a second | p99 of an acquire | failed";
-
-struct Rate {
-    per_second: f64,
+pub struct Rate {
+    pub per_second: f64,
     /// The pairs a second after the first third of the time, which has TCP's slow start.
     steady: f64,
-    p99_millis: f64,
-    failed: usize,
+    pub p99_millis: f64,
+    pub failed: usize,
 }
 
 impl Rate {
@@ -126,7 +79,7 @@ impl Rate {
     }
 }
 
-async fn measure(client: &Client, tasks: usize) -> Rate {
+pub async fn measure(client: &Client, tasks: usize) -> Rate {
     let (start, span, mut workers) = (Instant::now(), SECOND * sized(6, 1), JoinSet::new());
     for client in vec![client.clone(); tasks] {
         workers.spawn(async move {
