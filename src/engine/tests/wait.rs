@@ -219,9 +219,14 @@ fn finish_turns(scene: &mut Scene) {
 fn refusal_from_before_an_outage_is_not_reported_after_it() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(500)));
-    let round = scene.requests();
-    scene.answer(&round, held_by_another);
+    // All rounds end before the outage. One that timed out would itself replace the holder's refusal.
+    for expected in ["GGG", "GGG", "LSSSGGG"] {
+        let requests = scene.requests();
+        assert_eq!(kinds(&requests), expected);
+        scene.answer(&requests, held_by_another);
+    }
     (0..2).for_each(|node| scene.event(node, Event::Disconnected(refused())));
+    (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
     (0..4).for_each(|_| scene.after(ms(100)));
     let now = scene.now().after(ms(5_000));
     scene.clock.set(now);
