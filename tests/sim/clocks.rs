@@ -85,6 +85,22 @@ fn one_clock_that_is_ahead_does_not_move_the_fencing_token() {
 
 const HOUR: Duration = ms(3_600_000);
 
+/// A new client and one node are an hour behind the majority. The client's own clock would break the tie between the
+/// two near nodes wrongly, so it must wait for the distant third.
+#[test]
+fn fencing_token_follows_the_majority_if_the_client_is_behind() {
+    let world = world(3);
+    let before = u64::from(acquire(&world, &process(&world, TTL)).fencing_token());
+    run(&world, ms(100));
+    (1..3).for_each(|node| world.server(node).step_forward(HOUR));
+    world.server(2).latency(ms(40), ms(40));
+    run(&world, 2 * TTL);
+    let new_client = world.client(settings(&world, TTL)).unwrap();
+    let after = u64::from(acquire(&world, &new_client).fencing_token());
+    let seconds = (after - before) >> 20;
+    assert!(seconds > 3_000, "the token grew by only {seconds} s");
+}
+
 /// A minority is down, and as many of the other nodes are an hour ahead.
 #[test]
 fn clocks_ahead_refuse_no_lock_before_or_after_correction() {
