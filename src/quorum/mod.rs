@@ -30,7 +30,7 @@
 //!
 //! **Invariant:** nothing in this folder reads a clock, a socket, an environment variable or a random source.
 //! Every result depends on its arguments alone, so that the models in `tests/` can check each rule
-//! exhaustively. `tests/repo/imports.rs` enforces this. The rules are numbered as in docs/protocol.md.
+//! exhaustively. `tests/repo/imports.rs` enforces this. The rules are numbered as in docs/internals/protocol.md.
 
 pub(crate) mod acquisition;
 pub(crate) mod backoff;

@@ -9,7 +9,8 @@ fn root() -> &'static Path {
 
 /// The path and the text of each Markdown page in docs/, and of the pages on adding a store and on cron.
 fn pages() -> Vec<(PathBuf, String)> {
-    let pages = fs::read_dir(root().join("docs")).unwrap();
+    let folders = ["docs", "docs/stores", "docs/internals"].into_iter();
+    let pages = folders.flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
     let pages = pages.map(|page| page.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
     pages

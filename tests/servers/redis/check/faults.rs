@@ -71,14 +71,17 @@ async fn check_reports_server_details_as_unknown_without_info() {
     assert_eq!(report.votes, 3, "a new set, by its markers: {report}");
 }
 
-/// The ACL rules in docs/redis.md are sufficient, and removing a command that locks need is reported.
+/// The ACL rules in docs/stores/redis.md are sufficient, and removing a command that locks need is reported.
 #[tokio::test]
 async fn missing_lock_permission_is_reported() {
     let cluster = Cluster::start(3);
     let needed =
         "~quorumlock:* -@all +eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore";
-    let page = include_str!("../../../../docs/redis.md");
-    assert!(page.contains(needed), "docs/redis.md has other rules");
+    let page = include_str!("../../../../docs/stores/redis.md");
+    assert!(
+        page.contains(needed),
+        "docs/stores/redis.md has other rules"
+    );
     let rules: Vec<_> = needed.split(' ').collect();
     let report = check(as_user(&cluster, &rules)).await;
     assert!(report.good, "{report}");

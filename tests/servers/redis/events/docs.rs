@@ -7,7 +7,7 @@ use super::event::Event;
 use super::expected::{Exception, Expected, HeldLock, NewLocks, expected};
 use super::setup::Setup;
 
-/// The rows of the table in `docs/replicas.md`, with the set-ups that each stands for.
+/// The rows of the table in `docs/stores/replicas.md`, with the set-ups that each stands for.
 const ROWS: [(&str, &[Setup]); 6] = [
     (
         "3 or 5 independent servers",
@@ -35,7 +35,7 @@ const COLUMNS: [(&str, Event); 6] = [
     ("`FLUSHALL`", Event::FlushAll),
 ];
 
-/// The rows of the table in `docs/redis.md`, on restarts of all independent nodes: in turn, and at once.
+/// The rows of the table in `docs/stores/redis.md`, on restarts of all independent nodes: in turn, and at once.
 const RESTARTS: [(&str, [Event; 2]); 3] = [
     (
         "with AOF, and `restart_guard = \"trust-aof\"`",
@@ -102,12 +102,12 @@ fn failover_table_in_redis_docs_matches_the_tested_outcomes() {
         );
         table += &format!("| {name} | {} |\n", cells(&setups[0]).join(" | "));
     }
-    let page = page("replicas.md");
+    let page = page("stores/replicas.md");
     let lines = page.lines().skip_while(|line| !line.starts_with('|'));
     let first: Vec<_> = lines.take_while(|line| line.starts_with('|')).collect();
     assert!(
         first.join("\n") == table.trim_end(),
-        "docs/replicas.md must open with\n{table}"
+        "docs/stores/replicas.md must open with\n{table}"
     );
 }
 
@@ -117,7 +117,7 @@ fn restart_table_in_redis_docs_matches_the_tested_outcomes() {
         for (name, events) in RESTARTS {
             let cells = events.map(|event| describe(expected(setup, event)));
             let row = format!("| {name} | {} |\n", cells.join(" | "));
-            assert!(page("redis.md").contains(&row), "{row}");
+            assert!(page("stores/redis.md").contains(&row), "{row}");
         }
     }
 }
@@ -133,8 +133,8 @@ fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     }
 }
 
-/// The exceptions to mutual exclusion for which `docs/evidence.md` cites this matrix must be exactly those that its
-/// cells expect, and `docs/guarantees.md` must list them.
+/// The exceptions to mutual exclusion for which `docs/internals/evidence.md` cites this matrix must be exactly those
+/// that its cells expect, and `docs/guarantees.md` must list them.
 #[test]
 fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     let opening = |exception| match exception {
@@ -147,7 +147,7 @@ fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
         Expected::Safe(..) => None,
     });
     let needed: BTreeSet<_> = needed.collect();
-    let evidence = page("evidence.md");
+    let evidence = page("internals/evidence.md");
     let (_, shown) = evidence.split_once("| exception | shown by |\n").unwrap();
     let page = page("guarantees.md");
     let section = page

@@ -1,5 +1,5 @@
-//! ACLs that deny a required command. docs/redis.md lists the sufficient permissions, and `wait/notifications.rs` tests
-//! them.
+//! ACLs that deny a required command. docs/stores/redis.md lists the sufficient permissions, and
+//! `wait/notifications.rs` tests them.
 
 use std::time::Instant;
 

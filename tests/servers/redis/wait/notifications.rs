@@ -155,10 +155,10 @@ async fn forced_release_notifies_the_waiter() {
     drop(guard);
 }
 
-/// Creates the user from the first `lines` ACL lines of docs/redis.md, and returns a configuration for it. The first
-/// line allows locking, and each later one adds a feature, starting with release notifications.
+/// Creates the user from the first `lines` ACL lines of docs/stores/redis.md, and returns a configuration for it. The
+/// first line allows locking, and each later one adds a feature, starting with release notifications.
 fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
-    const PAGE: &str = include_str!("../../../../docs/redis.md");
+    const PAGE: &str = include_str!("../../../../docs/stores/redis.md");
     let all = PAGE.lines();
     let all: Vec<&str> = all
         .filter(|it| it.starts_with("ACL SETUSER locker"))

@@ -53,7 +53,7 @@ impl Judge<'_> {
         let mut obstacles = self.obstacles(call);
         for (node, obstacles) in obstacles.0.iter_mut().enumerate() {
             if !self.is_connected(process, node, began) {
-                // redis.md#server-settings: delays the next call
+                // stores/redis.md#server-settings: delays the next call
                 obstacles.push((
                     began..self.has_run(process, began, self.recovery()),
                     Cause::Unreachable,
@@ -78,7 +78,7 @@ impl Judge<'_> {
     fn failure(&self, call: &Call) -> Result<Cause, String> {
         let Period { start, end } = call.period;
         let mut last_round = end.saturating_sub(self.lag(call)).max(start)..end;
-        // protocol.md#p12-waiters-are-woken-by-the-release: a round that ends during the call
+        // internals/protocol.md#p12-waiters-are-woken-by-the-release: a round that ends during the call
         if cause(&self.pauses(call.process), &last_round).is_some() {
             last_round.start = start;
         }
@@ -88,7 +88,7 @@ impl Judge<'_> {
             .ok_or("needless failure")?;
         require(self.fits(call, &last_round), "wrong error")?;
         self.patience(call)?;
-        // protocol.md#p2-requests-about-one-lock-keep-their-order: A release whose outcome is unknown stays **pending**
+        // internals/protocol.md#p2-requests-about-one-lock-keep-their-order: A release whose outcome is unknown stays **pending**
         for &(node, at) in &call.leftovers {
             let has_broken = self
                 .breaks(call.process, node)
@@ -177,8 +177,8 @@ impl Judge<'_> {
             return self
                 .each_node(|node| [self.outages(call, node), self.rivals(call, node)].concat());
         };
-        // redis.md#new-and-restarted-nodes: can be attached if its key is on a majority with votes
-        // redis.md#new-and-restarted-nodes: it is also enough that all nodes answer and have its key
+        // stores/redis.md#new-and-restarted-nodes: can be attached if its key is on a majority with votes
+        // stores/redis.md#new-and-restarted-nodes: it is also enough that all nodes answer and have its key
         let has_own_key = |node| {
             cause(&self.dialling(call.process, node), &call.period).is_none()
                 && self.key_ends(call, ticket, node) > call.period.end
@@ -201,7 +201,7 @@ impl Judge<'_> {
         let mut outages = self.link_for_calls(call.process, node);
         outages.extend(self.without_vote(call.process, node));
         // A waiter finds a dead connection only with its next request.
-        // protocol.md#p12-waiters-are-woken-by-the-release: In case notifications are lost
+        // internals/protocol.md#p12-waiters-are-woken-by-the-release: In case notifications are lost
         if self.meets_rival(call) {
             let unnoticed = self.settings.extend_every().max(secs(2)) + self.recovery();
             let cuts = self.faults(node).filter(|fault| {
@@ -223,7 +223,7 @@ impl Judge<'_> {
         let End::Detached { valid_until } = hold.end else {
             unreachable!("a ticket comes from a detached hold");
         };
-        // redis.md#server-settings: Nodes that are emptied in turn also lose tickets
+        // stores/redis.md#server-settings: Nodes that are emptied in turn also lose tickets
         let emptied = |node, since| {
             let losses = self
                 .restarts(node)

@@ -44,7 +44,7 @@ impl Judge<'_> {
         }
     }
 
-    /// protocol.md#p3-a-failed-round-is-rolled-back: reports a rollback or release that no quorum has confirmed
+    /// internals/protocol.md#p3-a-failed-round-is-rolled-back: reports a rollback or release that no quorum has confirmed
     pub(super) fn close(&self, close: &Close) -> Verdict {
         let (holds, calls) = (self.history.holds.iter(), self.history.calls.iter());
         // A ticket's keys outlive the client that has detached or renewed them.
@@ -86,7 +86,7 @@ impl Judge<'_> {
         let limit = if (0..self.settings.nodes).all(|node| self.is_sound(process, node, period)) {
             period.start + self.settings.node_timeout()
         } else {
-            // protocol.md#reconnecting: the client repeats a release or a query once
+            // internals/protocol.md#reconnecting: the client repeats a release or a query once
             self.has_run(process, period.start, self.recovery() * 2)
         };
         require(period.end <= limit, "late return")?;
@@ -146,14 +146,14 @@ impl Judge<'_> {
     }
 
     /// When `node` could not extend `hold` for lack of a vote.
-    /// redis.md#new-and-restarted-nodes: is extended by the nodes that confirmed it while they had a vote
+    /// stores/redis.md#new-and-restarted-nodes: is extended by the nodes that confirmed it while they had a vote
     fn uncounted(&self, hold: &Hold, node: usize) -> Vec<Obstacle> {
         let settings = self.settings;
         // In this time a reachable node confirms an extension.
         let cycle = settings.extend_every() + settings.node_timeout();
         let link = self.link(hold.process, node, ms(0));
         let outages = merge(&link, cycle);
-        // redis.md#new-and-restarted-nodes: unless they were down for longer than
+        // stores/redis.md#new-and-restarted-nodes: unless they were down for longer than
         let is_too_long = |outage: &&Period| {
             let is_restart = self
                 .restarts(node)

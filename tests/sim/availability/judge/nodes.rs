@@ -19,11 +19,11 @@ const RECONNECT_AFTER_SILENCE: Duration = ms(2_400);
 const RECONNECT: Duration = secs(2);
 
 /// After a restart the judge allows less, or a lock with a TTL of 3 s could be lost in every rolling restart.
-/// redis.md#new-and-restarted-nodes: Locks that were held before stay held
+/// stores/redis.md#new-and-restarted-nodes: Locks that were held before stay held
 const RECONNECT_AFTER_RESTART: Duration = ms(600);
 
 /// The longest time between two probes of a name, for a client that uses locks.
-/// protocol.md#p31-a-client-follows-its-nodes-addresses: a client follows its nodes' addresses
+/// internals/protocol.md#p31-a-client-follows-its-nodes-addresses: a client follows its nodes' addresses
 const PROBE_INTERVAL: Duration = secs(21);
 
 /// A restart, with the times that the manual derives from it.
@@ -153,7 +153,7 @@ impl Judge<'_> {
 
     /// When a call or a release of `process` could fail on `node`. Beside the outages of the link, that is until a
     /// holder has replaced a dropped connection.
-    /// protocol.md#reconnecting: nor is a call once an extension has been unanswered for `node_timeout`
+    /// internals/protocol.md#reconnecting: nor is a call once an extension has been unanswered for `node_timeout`
     pub(super) fn link_for_calls(&self, process: ProcessId, node: usize) -> Vec<Obstacle> {
         let mut outages = self.link(process, node, ms(0));
         for cut in self
@@ -222,7 +222,7 @@ impl Judge<'_> {
         if life.end < from {
             return NEVER;
         }
-        // redis.md#server-settings: holders restore their keys as they reconnect
+        // stores/redis.md#server-settings: holders restore their keys as they reconnect
         // A connection that is dead, or leads to a replaced server, shows that only when it is used.
         let (mut begins, mut next_extension, mut needed) = (from, ms(0), self.settings.handshake());
         for fault in self
@@ -244,7 +244,7 @@ impl Judge<'_> {
             .holds
             .iter()
             .filter(|hold| hold.process == process);
-        // protocol.md#p12-waiters-are-woken-by-the-release: only the first one asks the nodes
+        // internals/protocol.md#p12-waiters-are-woken-by-the-release: only the first one asks the nodes
         let asks = |call: &&Call| {
             let is_ahead = |hold: &Hold| {
                 hold.lock == call.lock
@@ -265,7 +265,7 @@ impl Judge<'_> {
             })..call.end
         });
         let obstacles = Obstacles(vec![self.dialling(process, node)]);
-        // redis.md#new-and-restarted-nodes: stays long enough to connect to that node
+        // stores/redis.md#new-and-restarted-nodes: stays long enough to connect to that node
         let chance = |active: Period| {
             obstacles.first_chance(&(active.start..life.end.min(active.end + needed)), needed)
         };
@@ -278,7 +278,7 @@ impl Judge<'_> {
             .map_or(NEVER, |at| at + needed)
     }
 
-    /// redis.md#new-and-restarted-nodes: When that wait begins depends on `restart_guard`
+    /// stores/redis.md#new-and-restarted-nodes: When that wait begins depends on `restart_guard`
     pub(super) fn restart(&self, fault: &Fault, comeback: Comeback) -> Restart {
         let (node, down) = (fault.node, fault.period.clone());
         let contacts = self
@@ -313,12 +313,12 @@ impl Judge<'_> {
     pub(super) fn without_vote(&self, process: ProcessId, node: usize) -> Vec<Obstacle> {
         let wait = |restart: &Restart| {
             let mut wait = restart.down.start..restart.vote;
-            // protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: the two have then run side by side, and it waits for the whole delay
+            // internals/protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: the two have then run side by side, and it waits for the whole delay
             if restart.comeback == Comeback::Replaced && self.life(process).start <= wait.start {
                 let found = self.reaches(process, node, wait.start);
                 wait.end = wait.end.max(found + self.settings.restart_delay());
             }
-            // protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: a pause of the client during the handshake adds to its wait
+            // internals/protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: a pause of the client during the handshake adds to its wait
             let dialled = restart.down.end.max(self.life(process).start);
             let handshake = dialled..dialled + RECONNECT_AFTER_RESTART + self.settings.handshake();
             for (pause, _) in self.pauses(process) {

@@ -55,7 +55,7 @@ impl Judge<'_> {
     ) -> usize {
         // A release or a rollback may still be on its way.
         let lately = at.saturating_sub(self.settings.round_trip * 2)..at;
-        // protocol.md#p32-clients-take-turns-in-a-queue-that-is-only-a-hint: reserves the lock for its *turn*
+        // internals/protocol.md#p32-clients-take-turns-in-a-queue-that-is-only-a-hint: reserves the lock for its *turn*
         let is_asking = calls.clone().any(|call| {
             overlap(&call.period, &lately) || call.period.start <= at && self.may_miss_turn(call)
         });
