@@ -51,6 +51,8 @@ pub(crate) struct Nodes {
     starting_until: Option<Instant>,
     /// The end of the last wait for votes that was logged.
     wait_logged_until: Instant,
+    /// When [`Nodes::availability`] last found no quorum. It is called before every change of a connection.
+    lacked_quorum_at: Instant,
 }
 
 struct Node {
@@ -152,6 +154,7 @@ impl Nodes {
             starting_since: Some(now),
             starting_until: None,
             wait_logged_until: now,
+            lacked_quorum_at: now,
         }
     }
 
@@ -212,6 +215,7 @@ impl Nodes {
                 false => Availability::Connecting,
             };
         }
+        self.lacked_quorum_at = now;
         if self.is_rejected() {
             return Availability::Available;
         }
@@ -277,6 +281,11 @@ impl Nodes {
             .and(self.roster.with_own_data(now))
             .or(connecting)
             == self.quorum.all()
+    }
+
+    /// Whether too few nodes have answered, or have had a vote, at some time after `since`.
+    pub(super) fn has_lacked_quorum_since(&self, since: Instant) -> bool {
+        since < self.lacked_quorum_at
     }
 
     pub(super) fn quorum_answers(&self) -> bool {

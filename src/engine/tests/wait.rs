@@ -214,27 +214,42 @@ fn finish_turns(scene: &mut Scene) {
     }
 }
 
-/// The process is paused during an outage, and wakes to find the nodes back and the caller's time over.
+/// The process is paused during an outage, and wakes to find the nodes back and the caller's time over. The loss of a
+/// single node is no outage.
 #[test]
 fn refusal_from_before_an_outage_is_not_reported_after_it() {
-    let mut scene = Scene::new();
-    let mut outcome = scene.acquire(Wait::For(ms(500)));
-    // All rounds end before the outage. One that timed out would itself replace the holder's refusal.
-    for expected in ["GGG", "GGG", "LSSSGGG"] {
-        let requests = scene.requests();
-        assert_eq!(kinds(&requests), expected);
-        scene.answer(&requests, held_by_another);
+    for (lost, reconnects_fail) in [(2, true), (2, false), (1, true)] {
+        let mut scene = Scene::new();
+        let mut outcome = scene.acquire(Wait::For(ms(500)));
+        // All rounds end before the outage. One that timed out would itself replace the holder's refusal.
+        for expected in ["GGG", "GGG", "LSSSGGG"] {
+            let requests = scene.requests();
+            assert_eq!(kinds(&requests), expected);
+            scene.answer(&requests, held_by_another);
+        }
+        (0..lost).for_each(|node| scene.event(node, Event::Disconnected(refused())));
+        if reconnects_fail {
+            (0..lost).for_each(|node| scene.event(node, Event::Down(refused())));
+        }
+        for _ in 0..4 {
+            scene.after(ms(100));
+            let requests = scene.requests();
+            scene.answer(&requests, held_by_another);
+        }
+        let now = scene.now().after(ms(5_000));
+        scene.clock.set(now);
+        for node in 0..lost {
+            let ready = Event::Ready(NodeIdentity::default().into());
+            scene.engine.event(node, ready, now);
+        }
+        scene.step();
+        if lost == 1 {
+            let requests = scene.requests();
+            scene.answer(&requests, held_by_another);
+        }
+        assert!(matches!(
+            (lost, outcome.try_recv().unwrap()),
+            (1, Err(AcquireError::Contended(_))) | (2, Err(AcquireError::Unavailable(_)))
+        ));
     }
-    (0..2).for_each(|node| scene.event(node, Event::Disconnected(refused())));
-    (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
-    (0..4).for_each(|_| scene.after(ms(100)));
-    let now = scene.now().after(ms(5_000));
-    scene.clock.set(now);
-    for node in 0..2 {
-        let ready = Event::Ready(NodeIdentity::default().into());
-        scene.engine.event(node, ready, now);
-    }
-    scene.step();
-    let outcome = outcome.try_recv().unwrap();
-    assert!(matches!(outcome, Err(AcquireError::Unavailable(_))));
 }
