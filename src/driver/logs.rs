@@ -82,11 +82,9 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         }
         LogEvent::ClockGained { node, gain, ttl } => {
             let remedy = remedy_for_gain(gain, ttl);
-            let (gain, within) = (
-                format!("{:.1?}", gain.at_most),
-                format!("{:.1?}", gain.within),
-            );
-            warn!(node = %names[node], %gain, %within, %remedy, "the node's clock gained on this machine's, so its keys expire earlier");
+            let [gain, at_least, within] =
+                [gain.at_most, gain.at_least, gain.within].map(|span| format!("{span:.1?}"));
+            warn!(node = %names[node], %gain, %at_least, %within, %remedy, "the node's clock gained on this machine's, so its keys expire earlier");
         }
         LogEvent::ClockSet { node } => {
             warn!(node = %names[node], "the node's clock jumped forward by over a second: no vote for now");
@@ -134,9 +132,13 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
 }
 
 /// Two readings cannot tell a step from steady drift, so this names the setting for each. Like `check --drift`, it
-/// proposes no allowance that takes over half of a lease.
+/// proposes no allowance that takes over half of a lease. Nor does it propose one if round trips, such as a stall of
+/// the node, may make up most of the measured gain.
 fn remedy_for_gain(gain: Gain, ttl: Duration) -> String {
     let mut remedy = "correct the clocks, unless this machine was paused".to_owned();
+    if gain.at_least < gain.at_most / 2 {
+        return remedy + "; `quorumlock check --drift` measures them more precisely";
+    }
     if gain.at_most <= ttl / 2 {
         let millis = gain.at_most.as_millis() + 1;
         remedy += &format!("; drift.margin = \"{millis}ms\" would cover such a step");
@@ -179,7 +181,8 @@ mod tests {
             remedy_for_gain(
                 Gain {
                     at_most,
-                    unexplained: at_most,
+                    at_least: at_most / 2,
+                    unexplained: at_most / 2,
                     within,
                 },
                 ttl,
@@ -192,6 +195,19 @@ mod tests {
         );
         assert!(!remedy(400, 100).contains("drift.factor"));
         assert!(!remedy(3_600_000, 1_000).contains("drift."));
+    }
+
+    #[test]
+    fn remedy_proposes_no_setting_for_a_stall() {
+        let [at_most, at_least, unexplained, within, ttl] =
+            [3_200, 200, 120, 7_000, 10_000].map(Duration::from_millis);
+        let gain = Gain {
+            at_most,
+            at_least,
+            unexplained,
+            within,
+        };
+        assert!(!remedy_for_gain(gain, ttl).contains("drift."));
     }
 
     #[test]

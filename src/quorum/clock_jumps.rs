@@ -87,6 +87,7 @@ mod tests {
     fn gain(millis: u64) -> Gain {
         Gain {
             at_most: ms(millis + 20),
+            at_least: ms(millis - 10),
             unexplained: ms(millis - 20),
             within: ms(100),
         }

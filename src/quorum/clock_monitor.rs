@@ -19,15 +19,14 @@ use std::time::Duration;
 use super::clock_rate::Reading;
 use super::timing::Drift;
 
-/// The part of `drift.margin` that each reading may use, because servers round and cache their time.
-const ROUNDING: Duration = Duration::from_millis(2);
-
 /// How much further a node's clock has advanced than the client's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gain {
     /// An upper bound, which includes the round trips of both readings. The drift allowance is not taken off, because
     /// a lease needs its allowance for the gains that are too small to be reported.
     pub(crate) at_most: Duration,
+    /// A lower bound: the part that the round trips cannot explain.
+    pub(crate) at_least: Duration,
     /// The part that neither round trips nor the drift allowance can explain.
     pub(crate) unexplained: Duration,
     /// The local time in which the clock has gained.
@@ -74,6 +73,7 @@ impl ClockMonitor {
         }
         has_gained.then(|| Gain {
             at_most: before.received.after(moved).since(reading.sent),
+            at_least: moved.saturating_sub(within),
             unexplained,
             within,
         })
@@ -85,8 +85,7 @@ impl ClockMonitor {
         if span >= self.ttl {
             return self.at_most(span);
         }
-        let margin = self.drift.allowance(Duration::ZERO);
-        self.at_most(span) - margin.saturating_sub(ROUNDING)
+        self.at_most(span) - self.drift.allowance(Duration::ZERO)
     }
 
     /// The most that a node's clock may advance in `span`. A baseline may be old, so 0.1 % of drift is allowed on top
@@ -198,6 +197,12 @@ mod tests {
         assert!(clock_monitor.is_ahead(0, ms(7900), at(1000), at(1010)));
     }
 
+    #[test]
+    fn frequent_readings_do_not_hide_drift() {
+        let mut monitor = ClockMonitor::new(1, Drift::new(0.01, ms(2)).unwrap(), ms(10_000));
+        assert!((0..10).any(|n| monitor.is_ahead(0, ms(n * 102), at(n * 100), at(n * 100))));
+    }
+
     proptest! {
         /// The two requests may overlap.
         #[test]
@@ -209,7 +214,7 @@ mod tests {
             let trips = there + back + seen - pause + back_again;
             match monitor.read(0, reading(ms(seen + step), at(pause), at(seen + back_again))) {
                 Some(gain) => {
-                    prop_assert!(gain.unexplained <= ms(step));
+                    prop_assert!(gain.unexplained <= gain.at_least && gain.at_least <= ms(step));
                     prop_assert!((ms(step)..=ms(step + trips)).contains(&gain.at_most));
                 }
                 None => prop_assert!(step <= trips + 6),
