@@ -715,7 +715,7 @@ impl Engine {
         let (mut had_key, mut stale, mut cuts) = (false, Vec::new(), Vec::new());
         for entry in self.table.entries_mut() {
             if let Some(round) = entry.round_mut() {
-                round.on_gain(gain.at_most);
+                round.on_gain(gain.at_most, sent);
                 if round.tally().is_stale(now) {
                     stale.push(LockId::of(round.id()));
                 }
@@ -727,14 +727,16 @@ impl Engine {
                 }
             }
         }
+        // The rounds that start again must know of this gain.
+        self.common.nodes.on_gain(node, gain, had_key, now);
         for id in stale {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
-        self.renewals.on_gain(gain.at_most, &mut self.common, now);
+        self.renewals
+            .on_gain(gain.at_most, sent, &mut self.common, now);
         for (id, cut) in cuts {
             self.with_lock(id, now, |lock| lock.cut_lease(cut, received));
         }
-        self.common.nodes.on_gain(node, gain, had_key, now);
     }
 
     /// Evaluates every open round again, because the set of nodes whose grants count has changed.

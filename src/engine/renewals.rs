@@ -106,12 +106,18 @@ impl Renewals {
     }
 
     /// Takes a clock's gain off the rounds in flight, and starts those again that it has made stale (P5).
-    pub(super) fn on_gain(&mut self, gain: Duration, common: &mut CommonState, now: Instant) {
+    pub(super) fn on_gain(
+        &mut self,
+        gain: Duration,
+        asked: Instant,
+        common: &mut CommonState,
+        now: Instant,
+    ) {
         for (at, id) in mem::take(&mut self.timeouts) {
             let Some((_, round)) = self.rounds.get_mut(&id) else {
                 continue;
             };
-            round.on_gain(gain);
+            round.on_gain(gain, asked);
             if !round.tally().is_stale(now) {
                 self.timeouts.insert((at, id));
             } else if let Some((call, _)) = self.rounds.remove(&id) {

@@ -64,8 +64,10 @@ pub(crate) struct Round {
     quorum: Quorum,
     timing: Timing,
     started: Instant,
-    /// The sum of the clocks' gains since the first grant.
+    /// The sum of the clocks' gains that may have aged the round's keys.
     gained: Duration,
+    /// When the client last read a gain before the round began.
+    earlier_gain: Instant,
     sent: NodeSet,
     granted: NodeSet,
     refused: NodeSet,
@@ -86,6 +88,7 @@ impl Round {
             timing,
             started: now,
             gained: Duration::ZERO,
+            earlier_gain: Instant::default(),
             sent: NodeSet::EMPTY,
             granted: NodeSet::EMPTY,
             refused: NodeSet::EMPTY,
@@ -94,6 +97,12 @@ impl Round {
             unwritable: NodeSet::EMPTY,
             rejected: NodeSet::EMPTY,
         }
+    }
+
+    /// Tells a new round when the client last read a gain. See [`Round::on_gain`].
+    pub(crate) fn after_gain_at(mut self, at: Instant) -> Self {
+        self.earlier_gain = at;
+        self
     }
 
     /// When the round's clock started.
@@ -165,9 +174,14 @@ impl Round {
     }
 
     /// Records a gain of any node's clock, which comes off the validity (P5). It may be a pause of this process, which
-    /// has aged the keys on all nodes that have granted.
-    pub(crate) fn on_gain(&mut self, gain: Duration) {
-        if !self.granted.is_empty() {
+    /// has aged the keys on all nodes that have granted, even if their replies are still under way.
+    ///
+    /// Until its first grant, a round ignores the gains that it takes to be older than its keys. The only node's reading
+    /// comes in order with its grant. And a reading that was `asked` for before the client read an earlier gain shows the
+    /// same step on another node. Counting those would start the round again once for each node.
+    pub(crate) fn on_gain(&mut self, gain: Duration, asked: Instant) {
+        let is_older = self.quorum.nodes() == 1 || asked < self.earlier_gain;
+        if !is_older || !self.granted.is_empty() {
             self.gained = self.gained.saturating_add(gain);
         }
     }

@@ -218,6 +218,50 @@ fn pending_round_keeps_the_cut() {
     }
 }
 
+/// Two nodes set the key, the client's machine is paused, and the third node shows that before their grants arrive. A
+/// busy client has asked for that reading just before the round.
+#[test]
+fn gain_before_the_first_grant_counts() {
+    for (step, is_busy) in [(ms(300), false), (HOUR, false), (HOUR, true)] {
+        let world = world(3);
+        let me = client(&world);
+        run(&world, NOTICED);
+        (0..2).for_each(|node| world.server(node).latency(ms(20), ms(20)));
+        world.link(me.0, 2).hold();
+        if is_busy {
+            drop(world.spawn(me.0, me.1.lock("earlier").into_future()));
+            run(&world, ms(1));
+        }
+        let call = world.spawn(me.0, me.1.lock(JOB).into_future());
+        run(&world, ms(25));
+        step_all(&world, step);
+        world.link(me.0, 2).mend();
+        let guard = finish(&world, &call, TTL).unwrap();
+        let (left, keys) = (guard.remaining(), quorum_left(&world, 3));
+        assert!(left <= keys && keys <= left + SLACK, "{left:?} of {keys:?}");
+        world.end();
+    }
+}
+
+/// The excess between two readings is below `drift.margin`, but it adds up. Drift within the factor costs nothing.
+#[test]
+fn busy_client_notices_small_drift() {
+    for millionths in [10_000, 20_000, 30_000] {
+        let world = world(1);
+        world.server(0).latency(ms(1) / 20, ms(1) / 10);
+        world.server(0).run_fast(millionths);
+        let me = client(&world);
+        let guard = hold(&world, &me, false);
+        let promised = guard.remaining() - ms(9_000);
+        keep_busy(&world, &me);
+        run(&world, ms(9_000));
+        let (left, keys) = (guard.remaining(), quorum_left(&world, 1));
+        assert!(left <= keys && keys <= left + SLACK, "{left:?} of {keys:?}");
+        assert_eq!(left == promised, millionths == 10_000);
+        world.end();
+    }
+}
+
 /// The nodes have set the keys by their new time, also those whose readings arrive after the quorum's.
 #[test]
 fn step_before_the_grant_cuts_nothing() {

@@ -127,7 +127,8 @@ impl PendingRound {
         Some(Box::new(PendingRound {
             id,
             owner,
-            tally: Round::begin(now, quorum, spec.terms.timing),
+            tally: Round::begin(now, quorum, spec.terms.timing)
+                .after_gain_at(common.nodes.last_gain()),
             reported: SmallVec::from_elem(None, quorum.nodes()),
             proposal,
             raises: SmallVec::new(),
@@ -320,8 +321,8 @@ impl PendingRound {
     }
 
     /// See [`Round::on_gain`].
-    pub(crate) fn on_gain(&mut self, gain: Duration) {
-        self.tally.on_gain(gain);
+    pub(crate) fn on_gain(&mut self, gain: Duration, asked: Instant) {
+        self.tally.on_gain(gain, asked);
     }
 
     /// Evaluates the votes so far, and sends further requests if the result depends on them.

@@ -20,6 +20,7 @@ pub(super) struct Clocks {
     /// For each node, the time from which its next gain is logged.
     next_warning: Vec<Instant>,
     ttl: Duration,
+    last_gain: Instant,
 }
 
 impl Clocks {
@@ -32,6 +33,7 @@ impl Clocks {
             rates: ClockRates::new(config),
             next_warning: vec![Instant::default(); quorum.nodes()],
             ttl: config.ttl,
+            last_gain: Instant::default(),
         }
     }
 
@@ -69,9 +71,15 @@ impl Nodes {
         had_key: bool,
         now: Instant,
     ) {
+        self.clocks.last_gain = now;
         if self.clocks.jumps.record(node, gain, had_key, now) {
             self.roster.end_jump_waits(now);
         }
+    }
+
+    /// When a reading of any node's clock last showed a gain.
+    pub(in crate::engine) fn last_gain(&self) -> Instant {
+        self.clocks.last_gain
     }
 
     /// Takes the vote from each node whose jump no quorum has shared.

@@ -25,13 +25,18 @@ fn lone_jump_is_logged_if_it_costs_the_vote() {
 }
 
 #[test]
-fn gain_before_the_first_grant_restarts_no_round() {
+fn common_gain_before_the_first_grant_restarts_a_round_once() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::Forever);
-    let round = scene.requests();
+    let first = scene.requests();
     let (sent, time) = (scene.now(), Duration::from_secs(1_002));
+    scene.after(ms(1));
     scene.event(0, Event::Time { sent, time });
-    scene.answer(&round, took);
+    let second = scene.requests();
+    (1..3).for_each(|node| scene.event(node, Event::Time { sent, time }));
+    scene.answer(&first, took);
+    assert!(outcome.try_recv().is_err());
+    scene.answer(&second, took);
     assert!(outcome.try_recv().unwrap().is_ok());
 }
 

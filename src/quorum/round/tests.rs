@@ -19,12 +19,13 @@ fn round(nodes: usize) -> (Round, NodeSet) {
 /// Whichever node shows a gain, the first key may have aged by all of it.
 #[test]
 fn gains_after_the_first_grant_come_off_the_validity() {
-    let (mut round, all) = round(3);
-    round.on_gain(ms(5_000));
+    let (round, all) = round(3);
+    let mut round = round.after_gain_at(at(1));
+    round.on_gain(ms(5_000), at(0));
     round.vote(0, Ballot::Granted);
-    round.on_gain(ms(20));
+    round.on_gain(ms(20), at(0));
     round.vote(1, Ballot::Granted);
-    round.on_gain(ms(30));
+    round.on_gain(ms(30), at(0));
     let deadline = at(1_038);
     assert_eq!(round.verdict(at(110), all), Verdict::Granted { deadline });
     assert_eq!(
@@ -32,8 +33,17 @@ fn gains_after_the_first_grant_come_off_the_validity() {
         Verdict::Failed(Shortfall::TooSlow)
     );
     assert!(!round.is_stale(at(110)) && round.is_stale(deadline));
-    round.on_gain(ms(1));
+    round.on_gain(ms(1), at(0));
     assert!(round.is_stale(at(110)));
+}
+
+#[test]
+fn new_gain_counts_before_the_first_grant() {
+    for (nodes, is_stale) in [(1, false), (3, true)] {
+        let (mut round, _) = round(nodes);
+        round.on_gain(ms(5_000), round.started());
+        assert_eq!(round.is_stale(at(110)), is_stale);
+    }
 }
 
 /// How a node behaves in the exhaustive test.

@@ -3,6 +3,7 @@
 
 mod gains;
 mod protocol;
+mod round_gains;
 pub(crate) mod search;
 mod single_try;
 mod tickets;
