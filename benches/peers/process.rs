@@ -3,7 +3,7 @@
 //! ```text
 //! → {"op":"connect","urls":[…],"warm_ms":200,"tasks":1,"key":"…"}
 //!                                   ← {"ready":"rslock 0.10.0"}
-//! → {"op":"run","key":"…","tasks":8,"ms":2000,"at":…,"shared":true,"section_us":1000}
+//! → {"op":"run","key":"…","tasks":8,"ms":2000,"at":…,"shared":true,"section_us":1000,"pause_us":0}
 //!                                   ← {"holds":[[task,asked,got,done],…],"failed":0}
 //! → {"op":"run",…,"shared":false}   ← {"p50":…,"pairs":…,"failed":0,"wall_us":…}
 //! ```
@@ -40,6 +40,8 @@ pub struct Job {
     pub shared: bool,
     /// How long a task holds the shared key.
     pub section_us: u64,
+    /// How long a task pauses after it has released the shared key.
+    pub pause_us: u64,
 }
 
 /// A request to a worker.

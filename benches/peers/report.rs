@@ -7,7 +7,7 @@ use harness::table::{header, number};
 
 use crate::contenders::{ALL, Contender, Language, RSLOCK};
 use crate::figures::Figures;
-use crate::scenario::Scenario::{self, Free, Hung, Processes, Slow, Tasks};
+use crate::scenario::Scenario::{self, Free, Hung, Pausing, Processes, Single, Slow, Tasks};
 
 /// A scenario, and the key of one of its figures.
 type Case = (Scenario, &'static str);
@@ -73,6 +73,7 @@ impl Report {
             println!("| {} | {} |", contender.name, cells.join(" | "));
         }
 
+        self.print_other_workloads(contenders);
         self.print_best_peers(contenders);
     }
 
@@ -88,6 +89,30 @@ impl Report {
         {
             let cells = ["client", "switches", "nodes"].map(|key| self.cell((Free(1), key), name));
             println!("| {name} | {} |", cells.join(" | "));
+        }
+    }
+
+    fn print_other_workloads(&self, contenders: &[Contender]) {
+        let measured = contenders
+            .iter()
+            .filter(|contender| Single.rounds(contender) > 0);
+        let names = Vec::from_iter(measured.map(|contender| contender.name));
+        header(
+            "workload",
+            &format!("{} | quorumlock relative to rslock", names.join(" | ")),
+        );
+        for (title, case) in [
+            ("1 task on a single node: pairs a second", (Single, "rate")),
+            (
+                "8 processes that hold for 10 ms and pause for 30 ms: grants a second",
+                (Pausing, "holds"),
+            ),
+        ] {
+            let [_, ratio, _] = self.ratios(case, ALL[0].name, RSLOCK);
+            if !ratio.is_nan() {
+                let cells = Vec::from_iter(names.iter().map(|&name| self.cell(case, name)));
+                println!("| {title} | {} | {ratio:.2} |", cells.join(" | "));
+            }
         }
     }
 

@@ -16,22 +16,28 @@ use crate::process::{Answer, Job, Order, Worker, now};
 pub enum Scenario {
     /// This many tasks acquire and release new names.
     Free(usize),
+    /// One task acquires and releases new names on a single node.
+    Single,
     /// The tasks of one process compete for one lock.
     Tasks,
     /// Processes with one task each compete for one lock.
     Processes,
+    /// Processes compete for one lock, and do other work between their holds.
+    Pausing,
     /// One task acquires new names while one node answers 20 ms late.
     Slow,
     /// One task acquires new names while the process of one node is stopped.
     Hung,
 }
 
-pub const SCENARIOS: [(&str, Scenario); 7] = [
+pub const SCENARIOS: [(&str, Scenario); 9] = [
     ("1", Scenario::Free(1)),
     ("64", Scenario::Free(64)),
     ("1000", Scenario::Free(1_000)),
+    ("single", Scenario::Single),
     ("tasks", Scenario::Tasks),
     ("processes", Scenario::Processes),
+    ("pausing", Scenario::Pausing),
     ("slow", Scenario::Slow),
     ("hung", Scenario::Hung),
 ];
@@ -48,6 +54,25 @@ const RIVALS: usize = 8;
 /// The index of the node that is slow or hangs.
 const WORST: usize = 4;
 
+/// How long each rival holds the lock, and how long it pauses before it asks again.
+#[derive(Clone, Copy)]
+struct Pace {
+    hold_us: u64,
+    pause_us: u64,
+}
+
+/// Without a queue, the previous holder usually wins again.
+const TIGHT_LOOP: Pace = Pace {
+    hold_us: 1_000,
+    pause_us: 0,
+};
+
+/// The previous holder is away, so the rate shows how soon a waiter finds the lock free.
+const WITH_PAUSES: Pace = Pace {
+    hold_us: 10_000,
+    pause_us: 30_000,
+};
+
 impl Scenario {
     /// How often `contender` runs this scenario.
     pub fn rounds(self, contender: &Contender) -> usize {
@@ -59,6 +84,9 @@ impl Scenario {
             Self::Free(1 | 64) if !is_python => 21,
             Self::Free(_) => 3,
             _ if [PLAIN, BARE].contains(&contender.name) => 0,
+            // A round is short, or has only about a hundred grants.
+            Self::Single if !is_python => 21,
+            Self::Pausing if !is_python => 7,
             _ => 3,
         };
         sized(rounds, rounds.min(1))
@@ -69,8 +97,14 @@ impl Scenario {
         let mut urls = servers.urls();
         match self {
             Self::Free(tasks) => pairs(start(contender, &urls, tasks)?.0, tasks, servers),
-            Self::Tasks => compete(contender, &urls, 1),
-            Self::Processes => compete(contender, &urls, RIVALS),
+            Self::Single => {
+                // On one of the five servers, the client would find the records of clients with another node list.
+                let server = Cluster::start(1);
+                pairs(start(contender, &server.urls(), 1)?.0, 1, &server)
+            }
+            Self::Tasks => compete(contender, &urls, 1, TIGHT_LOOP),
+            Self::Processes => compete(contender, &urls, RIVALS, TIGHT_LOOP),
+            Self::Pausing => compete(contender, &urls, RIVALS, WITH_PAUSES),
             Self::Slow => {
                 let proxy = Proxy::in_front_of(servers[WORST].port());
                 urls[WORST] = proxy.url();
@@ -149,6 +183,7 @@ fn pairs(mut worker: Worker, tasks: usize, servers: &Cluster) -> Result<Figures,
         at: now(),
         shared: false,
         section_us: 0,
+        pause_us: 0,
     }))?;
     let (answer, after) = (worker.answer(LIMIT)?, totals());
     let used = |index: usize| after[index] - before[index];
@@ -170,7 +205,12 @@ fn pairs(mut worker: Worker, tasks: usize, servers: &Cluster) -> Result<Figures,
     }
 }
 
-fn compete(contender: &Contender, urls: &[String], processes: usize) -> Result<Figures, String> {
+fn compete(
+    contender: &Contender,
+    urls: &[String],
+    processes: usize,
+    pace: Pace,
+) -> Result<Figures, String> {
     let workers: Result<Vec<_>, _> = (0..processes).map(|_| spawn(contender, urls, 1)).collect();
     let mut workers = workers?;
     for worker in &mut workers {
@@ -182,7 +222,8 @@ fn compete(contender: &Contender, urls: &[String], processes: usize) -> Result<F
         ms: sized(1_500, 300),
         at: now() + LEAD_US,
         shared: true,
-        section_us: 1_000,
+        section_us: pace.hold_us,
+        pause_us: pace.pause_us,
     };
     for worker in &mut workers {
         worker.tell(&Order::Run(job.clone()))?;

@@ -96,6 +96,8 @@ class Worker:
                 lock.release()
             except Exception as error:
                 failures.append(error)
+            if job["pause_us"]:
+                time.sleep(job["pause_us"] / 1e6)
 
     def compete_all(self, job):
         end = job["at"] + job["ms"] * 1000

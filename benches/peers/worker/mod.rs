@@ -10,7 +10,7 @@ use std::{
 use harness::{bare::Bare, rounds::median};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
 use crate::contenders::BARE;
@@ -62,6 +62,7 @@ async fn obey(name: &str, order: Order, peer: &mut Option<Client>) -> Result<Ans
                 at: now(),
                 shared: false,
                 section_us: 0,
+                pause_us: 0,
             };
             run(&mut connected, warm).await?;
             *peer = Some(connected);
@@ -135,6 +136,9 @@ async fn compete(peer: Peer, job: Job, task: usize, end: Instant) -> (Vec<Hold>,
         }
         holds.push((task, asked, got, now()));
         failed += u64::from(!held.release().await);
+        if job.pause_us > 0 {
+            sleep(Duration::from_micros(job.pause_us)).await;
+        }
     }
     (holds, failed)
 }
