@@ -174,10 +174,6 @@ pub fn print_outages(runs: &[Run]) {
     print_table(runs, &[Today, Rslock], &COLUMNS[..PUBLISHED], |case| {
         !matches!(Row::of(case), Row::Healthy | Row::Witnessed | Row::Tuned)
     });
-    println!("\nFor the README, only the cases with three or five nodes:");
-    print_table(runs, &[Today, Rslock], &COLUMNS[..PUBLISHED], |case| {
-        case.nodes > 1 && matches!(Row::of(case), Row::Short | Row::Restart)
-    });
 }
 
 /// Prints the price of a restart, from the cases of [`crate::case::restarts`].

@@ -1,4 +1,4 @@
-//! When a call gives up under `retry.*` and `wait`, as docs/settings.md describes it. Times are virtual.
+//! When a call gives up under `retry.*` and `wait`, as the manual describes it. Times are virtual.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

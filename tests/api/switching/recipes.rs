@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorumlock::{Client, Config, Guard, Lock, LockState, RenewTicketError, RestartGuard};
+use quorumlock::{Client, Config, Guard, Lock, LockState, RestartGuard};
+use quorumlock::{ReleaseError, RenewTicketError};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -53,8 +54,10 @@ impl NamedLocks {
     pub async fn unlock(&self, name: &str) -> Result<()> {
         let guard = self.0.lock().await.remove(name);
         // If a renewal still has the guard, it releases the lock by dropping it.
-        if let Some(guard) = Arc::into_inner(guard.context("not locked here")?) {
-            guard.release().await?;
+        if let Some(guard) = Arc::into_inner(guard.context("not locked here")?)
+            && let Err(lost @ ReleaseError::Lost(_)) = guard.release().await
+        {
+            return Err(lost.into());
         }
         Ok(())
     }

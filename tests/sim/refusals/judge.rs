@@ -1,7 +1,7 @@
 //! Judges each call of a program by what the callers saw, without a look at the nodes.
 //!
-//! Every margin and excuse here is a statement of the manual, in the section on waiting of `docs/settings.md` unless a
-//! comment names another place.
+//! Every margin and excuse here is a statement of the manual, in the sections on waiting of `docs/settings.md` and
+//! `docs/internals/protocol.md`, unless a comment names another place.
 
 use std::ptr;
 

@@ -40,7 +40,7 @@ impl Judge<'_> {
         // settings.md#waiting-for-a-lock: `acquire` returns within `wait` plus one `node_timeout`
         let mut last_round = settings.node_timeout() + ms(1);
         if call.wait.is_zero() && call.period.end > began + last_round || call.ticket.is_some() {
-            // settings.md#waiting-for-a-lock: a single try or a very short wait may take some seconds
+            // internals/protocol.md#how-long-a-call-takes: a single try or a very short wait may take some seconds
             let unsound = settings.nodes - (0..settings.nodes).filter(is_sound).count();
             last_round += secs(2) * unsound as u32;
         }
@@ -135,7 +135,7 @@ impl Judge<'_> {
         }
     }
 
-    /// settings.md#retry: A call ends with its last attempt or at the end of `wait`, whichever comes first
+    /// guide.md#retry: A call ends when either its tries or its `wait` run out
     fn patience(&self, call: &Call) -> Result<(), String> {
         let (settings, took) = (self.settings, call.period.end - call.period.start);
         // `Client::attach` tries "for at most the ticket's TTL", after which the lease is over.
