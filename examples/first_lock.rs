@@ -13,13 +13,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let nodes = [std::env::var("QUORUMLOCK_NODES").map_err(|_| "set QUORUMLOCK_NODES")?];
     let client = Client::with_config(Config::new(nodes).restart_guard(RestartGuard::TrustAof))?;
     if let Err(why) = client.ready().await {
-        println!("Waiting: {why}");
+        println!("Waiting: {why}"); // Says why the nodes cannot grant a lock yet.
     }
 
-    let lock = client.lock("report").ttl(Duration::from_secs(10));
-    let guard = lock.wait(Duration::from_secs(90)).acquire().await?;
-    println!("Locked, with fencing token {}", guard.fencing_token());
-    tokio::time::sleep(Duration::from_secs(15)).await; // The guard extends the lock meanwhile.
-    guard.release().await?;
+    let report = client.lock("report").run(async |held| {
+        println!("Locked, with fencing token {}", held.fencing_token());
+        tokio::time::sleep(Duration::from_secs(15)).await; // The lock is extended meanwhile.
+    });
+    report.await?;
     Ok(())
 }

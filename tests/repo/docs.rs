@@ -210,6 +210,32 @@ fn links_lead_to_files_and_headings() {
     }
 }
 
+#[test]
+fn index_links_to_every_page() {
+    let docs = root().join("docs");
+    let index = fs::read_to_string(docs.join("README.md")).unwrap();
+    let links = local_links(&index);
+    for (page, _) in pages() {
+        let needs_link = page.starts_with(&docs) && !page.ends_with("README.md");
+        let has_link = links.iter().any(|(file, _)| docs.join(file) == page);
+        assert!(has_link || !needs_link, "{page:?}");
+    }
+}
+
+/// Readers copy these programs, and an unconfirmed release must not fail work that is done.
+#[test]
+fn no_program_fails_for_every_release_error() {
+    let readme = root().join("README.md");
+    let readme = (readme.clone(), fs::read_to_string(readme).unwrap());
+    for (page, text) in pages().into_iter().chain([readme]) {
+        let mut code = text.split("```").skip(1).step_by(2);
+        assert!(
+            !code.any(|code| code.contains(".release().await?")),
+            "{page:?}"
+        );
+    }
+}
+
 /// Every TOML block in the documentation is a valid configuration.
 #[cfg(all(feature = "serde", feature = "tls"))]
 #[test]

@@ -31,6 +31,20 @@ async fn outage_is_neither_locked_nor_free() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unlock_fails_only_for_a_lost_lock() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let (client, locks) = (cluster.client(), recipes::NamedLocks::default());
+    let ttl = Duration::from_secs(10);
+    assert!(locks.lock(&client, "job", ttl).await.unwrap());
+    sleep(2 * ttl).await;
+    assert!(locks.unlock("job").await.is_err());
+
+    assert!(locks.lock(&client, "job", ttl).await.unwrap());
+    (0..3).for_each(|node| cluster.node(node).kill());
+    locks.unlock("job").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn tests_can_flush_their_nodes() {
     let [one, five] = [1, 5].map(Cluster::with_tokio_clock);
     for (cluster, config) in [
