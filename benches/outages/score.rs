@@ -121,11 +121,6 @@ impl Score {
     }
 
     pub fn excess_connections(&self, released: &Self, case: &Case) -> Option<String> {
-        // A holder probes its nodes' addresses, and an idle client does not. So a release that loses its locks to a
-        // moved clock saves connections, which is no merit.
-        if case.fault.moves_clocks() && released.lost_locks > self.lost_locks {
-            return None;
-        }
         let (ours, theirs) = (self.connections?, released.connections?);
         let tolerance = if case.fault == Fault::Healthy {
             theirs / 10
@@ -134,27 +129,5 @@ impl Score {
             theirs / 4 + CLIENTS * case.faulty * (case.seconds / 2.0).ceil() as usize
         };
         (ours > theirs + tolerance).then(|| format!("{ours} connections against {theirs}"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keeping_locks_through_a_clock_step_is_no_excess() {
-        let cases = crate::case::all(1);
-        let score = |lost_locks, connections| Score {
-            lost_locks,
-            connections: Some(connections),
-            ..Score::default()
-        };
-        let is_excess = |fault, released| {
-            let case = cases.iter().find(|case| case.fault == fault).unwrap();
-            score(0, 41).excess_connections(&released, case).is_some()
-        };
-        assert!(!is_excess(Fault::LargeStep, score(8, 29)));
-        assert!(is_excess(Fault::LargeStep, score(0, 29)));
-        assert!(is_excess(Fault::Disconnect, score(8, 29)));
     }
 }

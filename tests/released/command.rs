@@ -1,6 +1,6 @@
 //! Checks the command's interface for scripts: subcommands, flags, variables, exit statuses and JSON fields.
 //!
-//! `samples/command_COMMIT.txt` records the exit status and JSON fields of a released command in each scenario that it
+//! `samples/command_VERSION.txt` records the exit status and JSON fields of a released command in each scenario that it
 //! supported. The current command must reproduce all of them, and may print more fields.
 
 use std::collections::BTreeSet;
@@ -11,16 +11,17 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_6, released_command};
+use crate::versions::{LAST, released_command};
 
-const RECORDS: [&str; 7] = [
-    include_str!("samples/command_24c49e4.txt"),
-    include_str!("samples/command_cc75394.txt"),
-    include_str!("samples/command_011e7c9.txt"),
-    include_str!("samples/command_ad8f649.txt"),
-    include_str!("samples/command_4d60406.txt"),
-    include_str!("samples/command_2ac959c.txt"),
-    include_str!("samples/command_2d4f44d.txt"),
+const RECORDS: [&str; 8] = [
+    include_str!("samples/command_v0_1_0.txt"),
+    include_str!("samples/command_v0_1_1.txt"),
+    include_str!("samples/command_v0_1_2.txt"),
+    include_str!("samples/command_v0_1_3.txt"),
+    include_str!("samples/command_v0_1_4.txt"),
+    include_str!("samples/command_v0_1_5.txt"),
+    include_str!("samples/command_v0_1_6.txt"),
+    include_str!("samples/command_v0_1_7.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -142,6 +143,12 @@ const SCENARIOS: &[&str] = &[
     "$Q run --signal-main x -c 'exit 7'",
     "$Q run -n --also y y -c 'exit 7'",
     "$Q run --at-least 60s unlabelled true && $Q --json status unlabelled",
+    // The following scenarios need version 0.1.7 or later.
+    "$Q run --attempts unlimited z true && $Q run --quiet --attempts 2 held true",
+    "QUORUMLOCK_RETRY_ATTEMPTS=1 $Q --json run --quiet --wait 1m held true",
+    "$Q --json run --verbose --if-held skip held false",
+    "$Q --node $DOWN config --node ${DOWN}2 | grep -qF 'nodes[1]'",
+    "QUORUMLOCK_TTL=1ms $Q run --ttl 10s z true",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -263,8 +270,11 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_6));
+    let observed = observe(&released_command(LAST));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_6}.txt");
+    let path = format!(
+        "../../tests/released/samples/command_v{}.txt",
+        LAST.replace('.', "_")
+    );
     std::fs::write(path, sections.join("\n")).unwrap();
 }

@@ -5,7 +5,7 @@ Usage, in a checkout of the release:
 
     RUSTC_BOOTSTRAP=quorumlock cargo rustdoc -p quorumlock --lib --all-features -- \\
         -Zunstable-options --output-format json --document-hidden-items
-    tests/released/generate_api.py target/doc/quorumlock.json EARLIER.rs... > tests/released/api/COMMIT.rs
+    tests/released/generate_api.py target/doc/quorumlock.json EARLIER.rs... > tests/released/api/vX_Y_Z.rs
 
 It leaves out what the programs of the EARLIER releases check already.
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 use support::Cluster;
 
 use crate::command::isolated;
-use crate::side_by_side::{V0_1_3, released_command};
+use crate::versions::released_command;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -17,7 +17,7 @@ const MAX_TTL: Duration = Duration::from_secs(3);
 #[support::tier(full, "builds a release")]
 #[tokio::test]
 async fn release_respects_long_tickets_and_cooldowns() {
-    let program = released_command(V0_1_3);
+    let program = released_command("0.1.3");
     let nodes = Cluster::start(5);
     let old = |args: &[&str]| {
         let mut command = isolated(&program);

@@ -2,21 +2,25 @@
 //!
 //! A failure here means that a change breaks users. Change the code, not the expectation. This test program belongs to
 //! the command's package, since it needs both the library and the command.
+//!
+//! Files are named by version, and `versions.rs` has the commits. A version that added no stored format has no
+//! `stored_` file.
 
 mod command;
 mod dependencies;
-mod first_release;
 mod long_leases;
+mod prerelease;
 mod settings;
 mod side_by_side;
 mod stored;
-mod stored_011e7c9;
-mod stored_2ac959c;
-mod stored_2d4f44d;
-mod stored_4d60406;
-mod stored_ad8f649;
-mod stored_cc75394;
+mod stored_v0_1_1;
+mod stored_v0_1_2;
+mod stored_v0_1_3;
+mod stored_v0_1_4;
+mod stored_v0_1_5;
+mod stored_v0_1_6;
 mod stores;
+mod versions;
 
 /// Declares an item that needs a feature. Every feature is on in this program, so the item is always compiled. The
 /// crate in `api/` compiles the same items with one feature at a time.

@@ -67,13 +67,14 @@ fn extension_interval_accepted_by_an_earlier_release_is_still_valid() {
 #[test]
 fn released_example_files_load_without_warnings() {
     for file in [
-        include_str!("samples/config_24c49e4.toml"),
-        include_str!("samples/config_cc75394.toml"),
-        include_str!("samples/config_011e7c9.toml"),
-        include_str!("samples/config_ad8f649.toml"),
-        include_str!("samples/config_4d60406.toml"),
+        include_str!("samples/config_v0_1_0.toml"),
+        include_str!("samples/config_v0_1_1.toml"),
+        include_str!("samples/config_v0_1_2.toml"),
+        include_str!("samples/config_v0_1_3.toml"),
+        include_str!("samples/config_v0_1_4.toml"),
         // Version 0.1.6 has the same file.
-        include_str!("samples/config_2ac959c.toml"),
+        include_str!("samples/config_v0_1_5.toml"),
+        include_str!("samples/config_v0_1_7.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
@@ -84,7 +85,7 @@ fn released_example_files_load_without_warnings() {
 /// A configuration's fingerprint must not change between versions, because operators compare fingerprints between
 /// hosts, which run different versions during an upgrade.
 #[test]
-fn config_fingerprints_match_release_cc75394() {
+fn config_fingerprints_match_v0_1_1() {
     assert_eq!(three_nodes().fingerprint().unwrap(), "b3decb60");
     for (url, fingerprint) in [
         ("redis+sentinel://a,b,c/locks", "5a225489"),
@@ -102,7 +103,7 @@ fn config_fingerprints_match_release_cc75394() {
 }
 
 #[test]
-fn setting_values_of_release_cc75394_are_still_accepted() {
+fn setting_values_of_v0_1_1_are_still_accepted() {
     for (variable, text, name, meaning) in [
         ("QUORUMLOCK_TTL", "PT20S", "ttl", "20s"),
         ("quorumlock_ttl", "20s", "ttl", "20s"),
@@ -115,7 +116,7 @@ fn setting_values_of_release_cc75394_are_still_accepted() {
 }
 
 #[test]
-fn setting_values_of_release_ad8f649_are_still_accepted() {
+fn setting_values_of_v0_1_3_are_still_accepted() {
     // Each of the delays lies beyond the other's default.
     for (variable, text, name) in [
         ("QUORUMLOCK_RESTART_GUARD", "trust-aof", "restart_guard"),
@@ -128,7 +129,7 @@ fn setting_values_of_release_ad8f649_are_still_accepted() {
 }
 
 #[test]
-fn node_urls_of_release_cc75394_are_still_accepted() {
+fn node_urls_of_v0_1_1_are_still_accepted() {
     let of_each_redis_scheme = ["redis", "rediss", "valkey", "valkeys"]
         .into_iter()
         .flat_map(|scheme| {
@@ -154,7 +155,7 @@ fn node_urls_of_release_cc75394_are_still_accepted() {
 }
 
 #[test]
-fn tls_settings_of_release_011e7c9_are_still_accepted() {
+fn tls_settings_of_v0_1_2_are_still_accepted() {
     let certs =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/certs").replace(' ', "%20");
     let files = |[ca, cert, key]: [&str; 3]| {
@@ -205,7 +206,7 @@ fn settings_keep_their_names_in_serde() {
 
 #[test]
 fn obsolete_fence_retention_setting_is_accepted_with_a_warning() {
-    let file = Config::from_toml(include_str!("samples/config_9a0668a.toml"));
+    let file = Config::from_toml(include_str!("samples/config_prerelease.toml"));
     let variable = ("QUORUMLOCK_FENCE_RETENTION".to_owned(), "24h".to_owned());
     for config in [file.unwrap(), three_nodes().with_vars([variable]).unwrap()] {
         config.validate().unwrap();

@@ -1,12 +1,9 @@
 //! Released versions of the command and the current one share locks on each store, as during a rolling upgrade.
 //!
-//! These tests run only with `scripts/test --full`, since they build the releases from the repository's history. If a
-//! program `quorumlock-COMMIT` is on `PATH`, it is used instead of a build.
+//! These tests run only with `scripts/test --full`, since they build the releases from the repository's history.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::sync::{Mutex, PoisonError};
+use std::process::Output;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -15,17 +12,7 @@ use tempfile::TempDir;
 
 use crate::command::isolated;
 use crate::stores::{start_etcd, urls};
-
-pub const V0_1_0: &str = "24c49e4";
-pub const V0_1_1: &str = "cc75394";
-pub const V0_1_2: &str = "011e7c9";
-pub const V0_1_3: &str = "ad8f649";
-pub const V0_1_4: &str = "4d60406";
-pub const V0_1_5: &str = "2ac959c";
-pub const V0_1_6: &str = "2d4f44d";
-
-/// Sentinel and Cluster came with the second of these.
-const RELEASES: [&str; 7] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6];
+use crate::versions::{released_command, since};
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
@@ -34,42 +21,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A failure timeout so long that sentinels and cluster members never fail over by themselves.
 const NEVER: Duration = Duration::from_secs(600);
-
-pub fn released_command(commit: &'static str) -> PathBuf {
-    static FOUND: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
-    let find = || {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let name = format!("quorumlock-{commit}");
-        let mut programs = std::env::split_paths(&path).map(|directory| directory.join(&name));
-        programs
-            .find(|it| it.is_file())
-            .unwrap_or_else(|| build(commit))
-    };
-    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
-    found.entry(commit).or_insert_with(find).clone()
-}
-
-fn build(commit: &str) -> PathBuf {
-    let checkout = Path::new(env!("CARGO_TARGET_TMPDIR")).join(commit);
-    let program = checkout.join("quorumlock");
-    if program.is_file() {
-        return program;
-    }
-    // The releases have most dependencies in common, so they share a target directory. `tar -m` dates the sources
-    // now, so that cargo does not take another release's build for a current one.
-    let script = r#"mkdir -p "$1" && git archive -o "$1.tar" "$2" && cd "$1" && tar xmf "$1.tar" &&
-        "${CARGO:-cargo}" build --quiet --locked -p quorumlock-cli --target-dir ../releases &&
-        cp ../releases/debug/quorumlock ."#;
-    let mut build = Command::new("sh");
-    build.args(["-c", script, "sh"]).arg(&checkout).arg(commit);
-    let built = build.current_dir("../..").output().unwrap();
-    let errors = String::from_utf8_lossy(&built.stderr);
-    assert!(
-        built.status.success(),
-        "cannot build {commit} (is the clone shallow?): {errors}"
-    );
-    program
-}
 
 /// Commands of several versions that use the same nodes.
 struct Fleet {
@@ -80,8 +31,9 @@ struct Fleet {
 }
 
 impl Fleet {
-    fn new(releases: &[&'static str], nodes: &[String]) -> Fleet {
-        let released = releases.iter().copied().map(released_command);
+    /// `oldest` is the first version that supports these nodes.
+    fn new(oldest: &str, nodes: &[String]) -> Fleet {
+        let released = since(oldest).map(released_command);
         let today = env!("CARGO_BIN_EXE_quorumlock").into();
         Fleet {
             programs: released.chain([today]).collect(),
@@ -210,15 +162,13 @@ impl Fleet {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
         // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
-        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6, today] = &self.programs[..] else {
-            panic!("too few releases");
-        };
-        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6] {
-            self.assert_jobs_run_once(released, today);
-            self.assert_longer_marks_are_understood(released, today);
+        let today = Path::new(env!("CARGO_BIN_EXE_quorumlock"));
+        for released in since("0.1.1").map(released_command) {
+            self.assert_jobs_run_once(&released, today);
+            self.assert_longer_marks_are_understood(&released, today);
         }
-        for released in [v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6] {
-            self.assert_queue_is_shared(released, today);
+        for released in since("0.1.2").map(released_command) {
+            self.assert_queue_is_shared(&released, today);
         }
     }
 }
@@ -227,7 +177,7 @@ impl Fleet {
 #[test]
 fn old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
-    let fleet = Fleet::new(&RELEASES, &nodes.urls());
+    let fleet = Fleet::new("0.1.0", &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
     let markers = || nodes.iter().map(marker).collect::<Vec<_>>();
     fleet.assert_runs(&fleet.programs[0], &["run", "job", "sleep", "1"]);
@@ -244,29 +194,29 @@ fn old_and_new_versions_interoperate_on_redis() {
 #[test]
 fn old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
-    server.psql(include_str!("samples/lease_24c49e4.sql"));
-    Fleet::new(&RELEASES, &[server.url("postgres")]).assert_compatible();
+    server.psql(include_str!("samples/lease_v0_1_0.sql"));
+    Fleet::new("0.1.0", &[server.url("postgres")]).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
-    Fleet::new(&RELEASES, &urls("etcd", &etcd.hosts())).assert_compatible();
+    Fleet::new("0.1.0", &urls("etcd", &etcd.hosts())).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
-    Fleet::new(&RELEASES, &urls("zookeeper", &zookeeper.hosts())).assert_compatible();
+    Fleet::new("0.1.0", &urls("zookeeper", &zookeeper.hosts())).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
-    let fleet = Fleet::new(&RELEASES[1..], &[service.url()]);
+    let fleet = Fleet::new("0.1.1", &[service.url()]);
     fleet.assert_compatible();
     service.fail_over();
     fleet.assert_mutual_exclusion();
@@ -277,7 +227,7 @@ fn versions_interoperate_across_sentinel_failover() {
 #[test]
 fn versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
-    let fleet = Fleet::new(&RELEASES[1..], &[cluster.url()]);
+    let fleet = Fleet::new("0.1.1", &[cluster.url()]);
     fleet.assert_compatible();
     cluster.fail_over(ShardedCluster::SLOTS[0]);
     fleet.assert_mutual_exclusion();

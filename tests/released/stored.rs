@@ -79,7 +79,7 @@ pub fn text(reply: Reply) -> String {
 }
 
 #[tokio::test]
-async fn redis_keys_of_release_24c49e4_stay_compatible() {
+async fn redis_keys_of_v0_1_0_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
     let run_id = &probe.info("server")["run_id"];
@@ -106,7 +106,7 @@ async fn redis_keys_of_release_24c49e4_stay_compatible() {
 }
 
 #[tokio::test]
-async fn redis_shared_lock_of_release_24c49e4_stays_compatible() {
+async fn redis_shared_lock_of_v0_1_0_stays_compatible() {
     let server = Server::start();
     let (mut probe, readers) = (server.probe(), format!("{KEY}:readers"));
     probe.command(&["SET", KEY, &"0".repeat(40), "PX", "50000"]);
@@ -144,10 +144,10 @@ async fn redis_shared_lock_of_release_24c49e4_stays_compatible() {
 }
 
 #[tokio::test]
-async fn redis_keys_of_release_9a0668a_stay_compatible() {
+async fn redis_keys_of_prerelease_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
-    // Release 9a0668a kept a fencing counter beside each lock, on the same scale as the current tokens.
+    // The prerelease kept a fencing counter beside each lock, on the same scale as the current tokens.
     const COUNTER: u64 = 1_782_579_200_000_000;
     probe.command(&["SET", "quorumlock:since", "1700000000000"]);
     probe.command(&["SET", KEY, OWNER, "PX", "50000"]);
@@ -171,13 +171,13 @@ async fn redis_keys_of_release_9a0668a_stay_compatible() {
 async fn fenced_redis_values_of_old_releases_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
-    probe.command(&["HSET", "9a0668a", "fence", "385", "value", "ada"]);
+    probe.command(&["HSET", "prerelease", "fence", "385", "value", "ada"]);
     probe.command(&[
-        "HSET", "24c49e4", "fence", "129", "shared", "384", "value", "ada",
+        "HSET", "v0_1_0", "fence", "129", "shared", "384", "value", "ada",
     ]);
     let redis = redis::Client::open(server.url()).unwrap();
     let mut connection = redis.get_multiplexed_async_connection().await.unwrap();
-    for key in ["9a0668a", "24c49e4"] {
+    for key in ["prerelease", "v0_1_0"] {
         let entry = fence::redis::read(&mut connection, key)
             .await
             .unwrap()
@@ -191,9 +191,9 @@ async fn fenced_redis_values_of_old_releases_stay_compatible() {
 }
 
 #[tokio::test]
-async fn postgres_leases_of_release_24c49e4_stay_compatible() {
+async fn postgres_leases_of_v0_1_0_stay_compatible() {
     let server = Postgres::start();
-    server.psql(include_str!("samples/lease_24c49e4.sql"));
+    server.psql(include_str!("samples/lease_v0_1_0.sql"));
     server.psql(&format!(
         "INSERT INTO quorumlock_lease VALUES (sha256('{KEY}'), '{KEY}', '{OWNER}', \
          now() + interval '50 s', {HIGHEST}, false, '{LABEL}')"
@@ -235,8 +235,8 @@ async fn postgres_fence_tables_of_old_releases_can_be_migrated() {
         &String::from_utf8(printed).unwrap(),
         include_str!("../../migrations/0003_quorumlock_fence_shared.up.sql"),
     ];
-    let old = include_str!("samples/fence_9a0668a.sql");
-    for table in [old, include_str!("samples/fence_24c49e4.sql")] {
+    let old = include_str!("samples/fence_prerelease.sql");
+    for table in [old, include_str!("samples/fence_v0_1_0.sql")] {
         for set_up in set_ups {
             let row = "INSERT INTO quorumlock_fence (resource, highest) VALUES ('seat', 385)";
             server.psql(&format!("{}{table}{row}", postgres::DROP_TABLE));
@@ -275,20 +275,20 @@ async fn postgres_fence_tables_of_old_releases_can_be_migrated() {
 fn released_migrations_are_never_edited() {
     assert_eq!(
         include_str!("../../migrations/0001_quorumlock_fence.up.sql"),
-        include_str!("samples/fence_24c49e4.sql")
+        include_str!("samples/fence_v0_1_0.sql")
     );
     assert_eq!(
         include_str!("../../migrations/0002_quorumlock_lease.up.sql"),
-        include_str!("samples/lease_24c49e4.sql")
+        include_str!("samples/lease_v0_1_0.sql")
     );
     assert_eq!(
         include_str!("../../migrations/0003_quorumlock_fence_shared.up.sql"),
-        include_str!("samples/fence_shared_cc75394.sql")
+        include_str!("samples/fence_shared_v0_1_1.sql")
     );
 }
 
 #[tokio::test]
-async fn etcd_keys_of_release_24c49e4_stay_compatible() {
+async fn etcd_keys_of_v0_1_0_stay_compatible() {
     let etcd = start_etcd();
     let lease = u64::from_str_radix(&OWNER[24..], 16).unwrap() / 2;
     etcd_call(
@@ -306,7 +306,7 @@ async fn etcd_keys_of_release_24c49e4_stay_compatible() {
 }
 
 #[tokio::test]
-async fn zookeeper_znodes_of_release_24c49e4_stay_compatible() {
+async fn zookeeper_znodes_of_v0_1_0_stay_compatible() {
     const LOCK: &str = "/quorumlock/quorumlock:{nightly%2F%257Beu%257D}";
     let register = format!("/quorumlock/{REGISTER}");
     let zookeeper = Zookeeper::start(1);

@@ -19,35 +19,40 @@ macro_rules! implements {
 }
 
 mod v0_1_0 {
-    include!("24c49e4.rs");
+    include!("v0_1_0.rs");
 }
 
 /// What this release added.
 mod v0_1_1 {
-    include!("cc75394.rs");
+    include!("v0_1_1.rs");
 }
 
 /// What this release added.
 mod v0_1_2 {
-    include!("011e7c9.rs");
+    include!("v0_1_2.rs");
 }
 
 /// What this release added.
 mod v0_1_3 {
-    include!("ad8f649.rs");
+    include!("v0_1_3.rs");
 }
 
 /// What this release added.
 mod v0_1_4 {
-    include!("4d60406.rs");
+    include!("v0_1_4.rs");
 }
 
 /// What this release added.
 mod v0_1_5 {
-    include!("2ac959c.rs");
+    include!("v0_1_5.rs");
 }
 
 /// What this release added.
 mod v0_1_6 {
-    include!("2d4f44d.rs");
+    include!("v0_1_6.rs");
+}
+
+/// What this release added.
+mod v0_1_7 {
+    include!("v0_1_7.rs");
 }

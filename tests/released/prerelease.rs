@@ -1,4 +1,4 @@
-//! Code written for release 9a0668a, whose API has since been deprecated in part, must still compile and work.
+//! Code written for the prerelease, whose API has since been deprecated in part, must still compile and work.
 #![allow(deprecated)]
 
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn in_memory_fence_keeps_the_highest_token_of_each_resource() {
 }
 
 #[test]
-fn blocking_api_of_the_first_release_still_reports_lock_loss() {
+fn blocking_api_of_the_prerelease_still_reports_lock_loss() {
     let lock = blocking::Client::in_memory(3).lock("job");
     let work = |held: blocking::Held| (held.wait_lost(Duration::ZERO), held);
     let (loss, held) = lock.run(work).unwrap();

@@ -9,7 +9,7 @@ use quorumlock::{Client, Config};
 use support::{Cluster, eventually_async};
 
 use crate::stored::{KEY, LABEL_KEY, OWNER, RESOURCE, open};
-use crate::stored_cc75394::{LIMIT, get};
+use crate::stored_v0_1_1::{LIMIT, get};
 
 pub const REPORTS: &str = "quorumlock:{3638}:reports";
 

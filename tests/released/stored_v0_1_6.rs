@@ -10,8 +10,8 @@ use support::{Cluster, Zookeeper, eventually_async};
 
 use crate::command::today;
 use crate::stored::{KEY, LABEL, LABEL_KEY, OWNER, RESOURCE, open};
-use crate::stored_2ac959c::{REPORTS, held_lock, line, store};
-use crate::stored_cc75394::{LIMIT, get};
+use crate::stored_v0_1_1::{LIMIT, get};
+use crate::stored_v0_1_5::{REPORTS, held_lock, line, store};
 use crate::stores::{ZkSession, urls};
 
 #[tokio::test]

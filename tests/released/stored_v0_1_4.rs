@@ -11,7 +11,7 @@ use support::{Cluster, Server, eventually_async};
 use crate::stored::{
     HIGHEST, KEY, LABEL, LABEL_KEY, OWNER, REGISTER, RESOURCE, assert_excluded, open,
 };
-use crate::stored_cc75394::{LIMIT, get};
+use crate::stored_v0_1_1::{LIMIT, get};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const TICKET: &str = "ql1.3600000.dca79c3cb7a80feb32652ea117e63a3f7f3ed341.4503599627370369.\

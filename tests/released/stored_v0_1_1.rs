@@ -221,7 +221,7 @@ async fn released_records_stay_compatible_on_redis_cluster() {
 #[tokio::test]
 async fn released_records_stay_compatible_on_postgres() {
     let server = Postgres::start();
-    server.psql(include_str!("samples/lease_24c49e4.sql"));
+    server.psql(include_str!("samples/lease_v0_1_0.sql"));
     let lease = "now() + interval '50 s'";
     let rows = [
         ("", OWNER, lease, HIGHEST, LABEL),

@@ -9,7 +9,7 @@ use quorumlock::Client;
 use support::{Monitor, Postgres, Server, Zookeeper, eventually_async, primary_and_replica};
 
 use crate::stored::{KEY, REGISTER, RESOURCE, open};
-use crate::stored_cc75394::{LIMIT, MARKER_KEY, at, get, millis};
+use crate::stored_v0_1_1::{LIMIT, MARKER_KEY, at, get, millis};
 use crate::stores::{ZkSession, etcd_below, etcd_get, etcd_put, start_etcd, urls};
 
 /// The record of a job whose run for `TICK` succeeded, and whose next run failed. Version 0.1.2 added the last three
@@ -108,7 +108,7 @@ async fn distant_waiter_gets_its_longer_turn_on_redis() {
 async fn queue_and_expiring_mark_stay_compatible_on_postgres() {
     const WAITER: &str = "611686018427387904";
     let server = Postgres::start();
-    server.psql(include_str!("samples/lease_24c49e4.sql"));
+    server.psql(include_str!("samples/lease_v0_1_0.sql"));
     let put = |suffix: &str, label: &str| {
         server.psql(&format!(
             "INSERT INTO quorumlock_lease VALUES \

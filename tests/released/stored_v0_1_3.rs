@@ -10,7 +10,7 @@ use support::{Server, eventually_async};
 
 use crate::command::today;
 use crate::stored::{KEY, RESOURCE, open};
-use crate::stored_cc75394::{LIMIT, get, millis};
+use crate::stored_v0_1_1::{LIMIT, get, millis};
 
 const SETTINGS_KEY: &str = "quorumlock:{3638}:settings";
 
