@@ -16,6 +16,7 @@ mod plan;
 mod schedule;
 mod signals;
 mod skipped;
+mod stop;
 mod supervise;
 mod terminal;
 mod timer;
@@ -31,6 +32,7 @@ use self::child::Child;
 use self::finish::RunLabel;
 use self::plan::Plan;
 use self::signals::Signals;
+use self::stop::StopLimit;
 use self::terminal::Interrupt;
 use self::watchdog::Standby;
 use super::args::{Common, Run};
@@ -102,7 +104,8 @@ async fn under_lock(
         Ok(child) => child,
         Err(failure) => {
             // The command never ran, so the lock is released even with --at-least.
-            finish::release(plan, guard, &mut signals, out).await;
+            let mut stop = StopLimit::start(plan, &mut signals);
+            finish::release(plan, guard, &mut stop, out).await;
             out.report(failure.kind(), failure.text);
             return Ok(failure.code);
         }
@@ -111,6 +114,9 @@ async fn under_lock(
     let end = supervise::supervise(plan, &guard, child, &mut signals, out).await;
     run_label.stop();
     signals.interrupted = false;
+    // A terminal sends Ctrl-C only to the job, if that is in the foreground.
+    signals.told_to_stop |= end.interrupt.is_some();
+    let mut stop = StopLimit::start(plan, &mut signals);
     if let Some(loss) = end.loss.or(guard.loss()) {
         let text = if loss == quorumlock::Loss::Expired && guard.is_held() {
             format!(
@@ -124,11 +130,11 @@ async fn under_lock(
             text = format!("{text}; {}", plan.outage_advice());
         }
         out.report("lost", text);
-        finish::close(plan, guard, &run_label, &mut signals, out).await;
+        finish::close(plan, guard, &run_label, &mut stop, out).await;
         return Ok(exit::LOST);
     }
     let job_run = job_run.filter(|_| end.code == exit::OK);
-    match finish::record_and_release(plan, job_run, guard, &run_label, &mut signals, out).await {
+    match finish::record_and_release(plan, job_run, guard, &run_label, &mut stop, out).await {
         Some(loss) => {
             out.report("lost", format!("lock {resource} was lost: {loss}"));
             Ok(exit::LOST)

@@ -11,7 +11,7 @@ use super::super::causes::explained;
 use super::super::holder::Holder;
 use super::super::out::Out;
 use super::plan::Plan;
-use super::signals::Signals;
+use super::stop::StopLimit;
 
 /// The longest time for which the command tries to release its lock.
 const MAX_RELEASE_TIME: Duration = Duration::from_secs(10);
@@ -70,31 +70,22 @@ impl RunLabel {
 /// Records the successful `run` of a scheduled job, if there is one, and then ends the hold. Returns the cause if the
 /// lock turns out to be lost.
 ///
-/// The job has ended under its lock. So if the lease runs out or a signal arrives before the mark is stored, that is
-/// only reported, and the nodes are not waited for again.
+/// The job has ended under its lock. So if the lease runs out or the command must stop before the mark is stored, that
+/// is only reported.
 pub(super) async fn record_and_release(
     plan: &Plan<'_>,
     run: Option<Box<JobRun>>,
     guard: Guard,
     run_label: &RunLabel,
-    signals: &mut Signals,
+    stop: &mut StopLimit<'_>,
     out: Out,
 ) -> Option<Loss> {
     if let Some(run) = run {
-        // A signal that was meant for the job must not cost its mark on healthy nodes.
-        let signal = async {
-            tokio::time::sleep(plan.node_timeout).await;
-            signals.next_ending(plan.args.signal_main).await
-        };
-        let recorded = tokio::select! {
-            recorded = run.finish(&guard) => recorded,
-            _ = signal => Err(JobError::Unrecorded),
-        };
-        if let Err(error) = recorded {
+        let recorded = stop.bound(run.finish(&guard)).await;
+        if let Err(error) = recorded.unwrap_or(Err(JobError::Unrecorded)) {
             let text = explained(JobError::Unrecorded, &plan.client).await;
             out.report("unconfirmed", text);
-            drop(guard);
-            clean_up(&plan.client, run_label).await;
+            close(plan, guard, run_label, stop, out).await;
             return match error {
                 JobError::Lost(loss) if !matches!(loss, Loss::Expired | Loss::MaxHold) => {
                     Some(loss)
@@ -103,7 +94,7 @@ pub(super) async fn record_and_release(
             };
         }
     }
-    release_or_leave(plan, guard, run_label, signals, out).await
+    release_or_leave(plan, guard, run_label, stop, out).await
 }
 
 /// Releases the lock, or leaves it to expire if `--at-least` has time left. Returns the cause if the lock turns out to
@@ -112,7 +103,7 @@ async fn release_or_leave(
     plan: &Plan<'_>,
     guard: Guard,
     run_label: &RunLabel,
-    signals: &mut Signals,
+    stop: &mut StopLimit<'_>,
     out: Out,
 ) -> Option<Loss> {
     let left = guard.minimum_left();
@@ -123,17 +114,19 @@ async fn release_or_leave(
             .done_until(SystemTime::now() + left);
         // `leave` gets a zero duration, because the minimum hold time from `--at-least` already determines the expiry.
         let label = holder.to_label();
-        return match plan.client.leave(guard, Duration::ZERO, &label).await {
-            Ok(_) => None,
-            Err(quorumlock::ExtendError::Lost(loss)) => Some(loss),
-            Err(error) => {
-                let text = format!("lock {} may be free before its time: {error}", plan.name());
-                out.report("unconfirmed", text);
-                None
-            }
+        let problem = match stop
+            .bound(plan.client.leave(guard, Duration::ZERO, &label))
+            .await
+        {
+            Some(Ok(_)) => return None,
+            Some(Err(quorumlock::ExtendError::Lost(loss))) => return Some(loss),
+            Some(Err(error)) => format!("may be free before its time: {error}"),
+            None => "may not end with --at-least, since a node has not confirmed that".to_owned(),
         };
+        out.report("unconfirmed", format!("lock {} {problem}", plan.name()));
+        return None;
     }
-    let loss = released(plan, guard, signals, out).await;
+    let loss = released(plan, guard, stop, out).await;
     clean_up(&plan.client, run_label).await;
     loss
 }
@@ -147,9 +140,9 @@ pub(super) async fn waive_minimum(guard: &Guard) {
 }
 
 /// Releases the lock and closes the client when the child never started.
-pub(super) async fn release(plan: &Plan<'_>, guard: Guard, signals: &mut Signals, out: Out) {
+pub(super) async fn release(plan: &Plan<'_>, guard: Guard, stop: &mut StopLimit<'_>, out: Out) {
     waive_minimum(&guard).await;
-    released(plan, guard, signals, out).await;
+    released(plan, guard, stop, out).await;
     let _ = timeout(CLEANUP_TIMEOUT, plan.client.close()).await;
 }
 
@@ -157,22 +150,29 @@ pub(super) async fn release(plan: &Plan<'_>, guard: Guard, signals: &mut Signals
 ///
 /// The release may wait behind an extension that is stuck in the network. If the process exited, the kernel would still
 /// deliver that extension, but answer its reply with a reset that discards the release. The lock would get a new TTL.
-async fn released(plan: &Plan<'_>, guard: Guard, signals: &mut Signals, out: Out) -> Option<Loss> {
+async fn released(
+    plan: &Plan<'_>,
+    guard: Guard,
+    stop: &mut StopLimit<'_>,
+    out: Out,
+) -> Option<Loss> {
     let until = Instant::now() + guard.remaining().min(MAX_RELEASE_TIME);
-    let error = match guard.release().await {
-        Ok(()) => return None,
-        Err(ReleaseError::Lost(loss)) => return Some(loss),
-        Err(error) => error,
+    let is_released = match stop.bound(guard.release()).await {
+        Some(Ok(())) => return None,
+        Some(Err(ReleaseError::Lost(loss))) => return Some(loss),
+        Some(Err(error)) => {
+            let left = until.saturating_duration_since(Instant::now());
+            if !left.is_zero() && !stop.applies() {
+                let text =
+                    format!("{error}; trying for up to {left:.1?} more, unless told to stop");
+                out.report("unconfirmed", text);
+            }
+            let retries = timeout_at(until, plan.client.await_releases());
+            stop.bound(retries).await == Some(Ok(true))
+        }
+        None => false,
     };
-    let (name, left) = (plan.name(), until.saturating_duration_since(Instant::now()));
-    if !left.is_zero() {
-        let text = format!("{error}; trying for up to {left:.1?} more, or until a signal arrives");
-        out.report("unconfirmed", text);
-    }
-    let is_released = tokio::select! {
-        _ = signals.next_ending(plan.args.signal_main) => false,
-        outcome = timeout_at(until, plan.client.await_releases()) => outcome == Ok(true),
-    };
+    let name = plan.name();
     if is_released {
         out.report("released", format!("lock {name} is now released"));
     } else {
@@ -184,17 +184,17 @@ async fn released(plan: &Plan<'_>, guard: Guard, signals: &mut Signals, out: Out
     None
 }
 
-/// Deletes the remaining keys of a lock that counts as lost. If the job has ended within its grace, the lease is still
-/// valid, and needs a release like any other.
+/// Ends the hold after a loss or an unstored mark has been reported. The lease may still be valid, as when the job has
+/// ended within its grace, and then needs a release like any other.
 pub(super) async fn close(
     plan: &Plan<'_>,
     guard: Guard,
     run_label: &RunLabel,
-    signals: &mut Signals,
+    stop: &mut StopLimit<'_>,
     out: Out,
 ) {
     if guard.minimum_left().is_zero() {
-        released(plan, guard, signals, out).await;
+        released(plan, guard, stop, out).await;
     } else {
         drop(guard);
     }

@@ -24,6 +24,9 @@ const ENDING: [Signal; 6] = [
     Signal::SIGUSR2,
 ];
 
+/// The signals that ask a job to stop. A job may take the others as a request to reload its settings.
+const STOPPING: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
+
 /// The additional signals that are forwarded once there is a child.
 const CONTROL: [Signal; 3] = [Signal::SIGWINCH, Signal::SIGTSTP, Signal::SIGCONT];
 
@@ -48,6 +51,8 @@ pub(super) struct Signals {
     ignored: Ignored,
     /// Whether SIGINT has been received.
     pub(super) interrupted: bool,
+    /// Whether the job or this process has been told to stop.
+    pub(super) told_to_stop: bool,
 }
 
 impl Signals {
@@ -60,6 +65,7 @@ impl Signals {
             sources: Vec::new(),
             ignored: Ignored::read(),
             interrupted: false,
+            told_to_stop: false,
         };
         signals.add(&ENDING)?;
         take_over();
@@ -118,6 +124,7 @@ impl Signals {
         for (signal, source) in &mut self.sources {
             if let Poll::Ready(Some(())) = source.poll_recv(context) {
                 self.interrupted |= *signal == Signal::SIGINT;
+                self.told_to_stop |= STOPPING.contains(signal);
                 return Poll::Ready(*signal as i32);
             }
         }

@@ -113,3 +113,69 @@ fn unstored_mark_keeps_the_status() {
         assert!(site.read("errors").contains("may run again"));
     }
 }
+
+/// Starts a job that succeeds on TERM, INT, QUIT or HUP. No timeout of the client ends a wait within 3 s.
+fn start_stoppable(site: &Site, flag: &str) -> Running {
+    let script = "trap ': > ended; exit 0' TERM INT QUIT HUP; : > up; while :; do sleep 0.05; done";
+    let mut command = site.command(&[
+        "run",
+        "--long-leases",
+        "--ttl=5m",
+        flag,
+        "job",
+        "sh",
+        "-c",
+        script,
+    ]);
+    command.env("QUORUMLOCK_NODE_TIMEOUT", "5s");
+    let run = Running::start(command);
+    site.await_file("up");
+    run
+}
+
+/// A container gets a single TERM, which goes to the job.
+#[test]
+fn stopped_run_exits_within_three_seconds_of_its_job() {
+    let (kill, pause): (fn(&Server), fn(&Server)) = (Server::kill, Server::pause);
+    let (key, mark) = ("may stay taken", "may run again");
+    for (flag, fault, signal, messages) in [
+        ("--signal-main", kill, libc::SIGTERM, &[key][..]),
+        ("--signal-main", pause, libc::SIGQUIT, &[key]),
+        ("--once-per=1h", kill, libc::SIGINT, &[mark, key]),
+        ("--once-per=1h", pause, libc::SIGTERM, &[mark, key]),
+        ("--at-least=1m", pause, libc::SIGTERM, &["--at-least"]),
+    ] {
+        let site = Site::start(1);
+        let run = start_stoppable(&site, flag);
+        fault(&site.cluster[0]);
+        run.signal(signal);
+        site.await_file("ended");
+        let done = run.finish_within(3_000 * MS);
+        assert_eq!(done.code(), 0, "{flag}: {done:?}");
+        for message in messages {
+            assert!(done.err.contains(message), "{flag}: {done:?}");
+        }
+    }
+}
+
+/// TERM leaves time for a short stall. HUP asks for a reload, and so sets no limit.
+#[test]
+fn signalled_run_stores_its_mark_after_a_stall() {
+    for (signal, stall) in [(libc::SIGTERM, 300 * MS), (libc::SIGHUP, 3_000 * MS)] {
+        let site = Site::start(1);
+        let mut run = start_stoppable(&site, "--once-per=1h");
+        site.cluster[0].pause();
+        run.signal(signal);
+        site.await_file("ended");
+        assert!(!eventually(stall, || run.has_ended()));
+        site.cluster[0].resume();
+        let done = run.finish();
+        assert!(
+            done.code() == 0 && !done.err.contains("quorumlock:"),
+            "{done:?}"
+        );
+        assert_eq!(copies(&site.cluster.probe(), &key("job")), 0);
+        let again = site.spawn_patient(&["run", "--once-per=1h", "job", "false"]);
+        assert_eq!(again.finish().code(), 0);
+    }
+}
