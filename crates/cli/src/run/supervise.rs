@@ -243,7 +243,7 @@ impl Supervisor<'_> {
         let text = if self.plan.args.signal_main {
             format!(
                 "the main process has ended, and what it left running gets KILL to free lock {name}: {named}; \
-                 raise --grace ({}) if that needs more time after TERM",
+                 raise --grace ({}) if that needs more time after TERM, or use `exec` if a shell starts the daemon",
                 humantime::format_duration(Duration::from_millis(self.grace.as_millis() as u64))
             )
         } else {

@@ -217,7 +217,7 @@ fn signal_main_kills_a_stuck_worker_of_a_crashed_daemon() {
     let done = run.finish();
     assert_eq!(done.code(), 128 + libc::SIGKILL, "{done:?}");
     assert!(
-        site.exists("tidied") && done.err.contains("gets KILL"),
+        site.exists("tidied") && done.err.contains("gets KILL") && done.err.contains("`exec`"),
         "{done:?}"
     );
     assert!(site.no_key("job", TTL));
