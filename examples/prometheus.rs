@@ -64,8 +64,8 @@ fn config() -> Result<Config, Box<dyn Error>> {
     Ok(Config::new((7101..=7105).map(node)))
 }
 
-/// A sample workload: one lock that is held permanently, one that tasks compete for, and one that is tried
-/// periodically.
+/// A sample workload: one lock that is held permanently, one that tasks compete for, and two that are tried
+/// periodically, of which one fails open.
 async fn work(client: &Client) {
     let takers = (0..TAKERS).map(|_| turns(client));
     tokio::join!(keep(client), tries(client), join_all(takers));
@@ -100,6 +100,13 @@ async fn turns(client: &Client) -> Infallible {
 async fn tries(client: &Client) -> Infallible {
     loop {
         drop(client.lock("cleanup").try_acquire().await);
+        drop(
+            client
+                .lock("refresh")
+                .fail_open()
+                .try_run(async |_held| ())
+                .await,
+        );
         sleep(Duration::from_millis(250)).await;
     }
 }

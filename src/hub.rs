@@ -125,6 +125,7 @@ impl Hub {
             .iter_mut()
             .for_each(|node| node.set_activity(activity));
         self.report_releases(now);
+        self.engine.publish_health(now);
         !self.engine.is_over() || self.lingers(now)
     }
 

@@ -207,6 +207,7 @@ pub use admin::{
 };
 pub use api::blocking;
 pub use api::client::{Client, CloseError};
+pub use api::fail_open::FailOpen;
 pub use api::guard::{Guard, Held, Lost};
 pub use api::jobs::{
     Job, JobOutcome, JobRun, JobStart, LastRun, Leader, Leadership, Skip, SkipReason, Watcher,

@@ -33,6 +33,7 @@
 //! | `quorumlock_extension_lag_seconds` | histogram | | how late an extension began after it was due |
 //! | `quorumlock_extension_validity_left_seconds` | histogram | | what was left of the old validity when an extension had its quorum: how near a loss was |
 //! | `quorumlock_losses_total` | counter | `cause`: expired, deleted, taken, frozen, max_hold | locks that were lost before their holder released them |
+//! | `quorumlock_unlocked_runs_total` | counter | | runs of [fail-open](crate::FailOpen) work that began without the lock |
 //! | `quorumlock_flush_bytes` | histogram | | bytes in one write to a node |
 //! | `quorumlock_flush_requests` | histogram | | requests in one write to a node |
 //!
@@ -128,6 +129,8 @@ metrics! {
         "How much of the old validity was left when an extension had its quorum.";
     LOSSES: Counter "quorumlock_losses_total" by "cause",
         "Locks that were lost before their holder released them, by cause.";
+    UNLOCKED_RUNS: Counter "quorumlock_unlocked_runs_total",
+        "Runs of fail-open work that began without the lock, during an outage.";
     FLUSH_BYTES: Histogram "quorumlock_flush_bytes",
         "Bytes of the requests that go to a node in one piece.";
     FLUSH_REQUESTS: Histogram "quorumlock_flush_requests",

@@ -41,6 +41,14 @@ groups:
           summary: "Locks cannot be taken: {{ $labels.outcome }}"
           description: "Too few nodes answer, or too many reject this client."
 
+      - alert: QuorumlockRunsUnlocked
+        expr: sum(increase(quorumlock_unlocked_runs_total[5m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Fail-open work runs without its lock"
+          description: "The service goes on, and may do work twice. Its log names the cause, and so does quorumlock check."
+
       - alert: QuorumlockLost
         expr: sum by (cause) (increase(quorumlock_losses_total{cause!="max_hold"}[5m])) > 0
         labels:

@@ -17,6 +17,7 @@ tests:
       - {series: 'quorumlock_acquires_total{outcome="unavailable"}', values: "0+1x60"}
       - {series: 'quorumlock_node_drift_allowance_used_ratio{node="c"}', values: "0.7x60"}
       # A single one must be heard of.
+      - {series: 'quorumlock_unlocked_runs_total', values: "0x9 1x50"}
       - {series: 'quorumlock_losses_total{cause="expired"}', values: "0x9 1x50"}
       - {series: 'quorumlock_extension_lag_seconds_bucket{le="0.1"}', values: "0x60"}
       - {series: 'quorumlock_extension_lag_seconds_bucket{le="2"}', values: "0+1x60"}
@@ -31,6 +32,7 @@ tests:
           - {labels: '{alertname="QuorumlockNodeDown"}', value: 1}
           - {labels: '{alertname="QuorumlockNoReserve"}', value: 1}
           - {labels: '{alertname="QuorumlockUnavailable"}', value: 2}
+          - {labels: '{alertname="QuorumlockRunsUnlocked"}', value: 1}
           - {labels: '{alertname="QuorumlockLost"}', value: 1}
           - {labels: '{alertname="QuorumlockExtensionsLate"}', value: 1}
           - {labels: '{alertname="QuorumlockRestarting"}', value: 1}
@@ -52,6 +54,7 @@ tests:
       - {series: 'quorumlock_grants_total{margin="2"}', values: "0+9x15"}
       - {series: 'quorumlock_acquires_total{outcome="contended"}', values: "0+9x15"}
       - {series: 'quorumlock_acquires_total{outcome="unavailable"}', values: "0x15"}
+      - {series: 'quorumlock_unlocked_runs_total', values: "3x15"}
       - {series: 'quorumlock_losses_total{cause="max_hold"}', values: "0+1x15"}
       - {series: 'quorumlock_losses_total{cause="expired"}', values: "3x15"}
       - {series: 'quorumlock_extension_lag_seconds_bucket{le="0.1"}', values: "0+1x15"}

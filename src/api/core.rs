@@ -9,6 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
+use super::fail_open::Turns;
 use super::overrides::Overrides;
 use crate::clock::Clock;
 use crate::config::{Location, Settings};
@@ -88,6 +89,7 @@ struct EngineSlot {
     /// The handle of the running engine. A caller takes the write lock only to start an engine, so callers do not block
     /// each other once it runs.
     engine: RwLock<Option<Handle>>,
+    turns: Turns,
 }
 
 /// How many generations of forked processes get their own slot.
@@ -99,6 +101,15 @@ const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call may take whose wait is shorter than `node_timeout`. It includes the time to connect.
 pub(super) fn try_limit(node_timeout: Duration) -> Duration {
     MIN_CONNECT_TIMEOUT.max(node_timeout * 2)
+}
+
+/// How long an acquisition with this `wait` may take.
+pub(super) fn call_limit(wait: Duration, node_timeout: Duration) -> Duration {
+    if wait < node_timeout {
+        try_limit(node_timeout)
+    } else {
+        wait.saturating_add(node_timeout)
+    }
 }
 
 /// After an outage, etcd and ZooKeeper restart the TTL of each lock, so a lock can outlive its expected expiry. On the
@@ -142,7 +153,11 @@ impl Core {
         if let Some(handle) = self.running() {
             return Ok(handle);
         }
-        let mut slot = self.slot().write().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self
+            .slot()
+            .engine
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         // Check again under the write lock. Either a concurrent `close` sees the engine that is
         // started here, or this call sees that the client is closed.
         if self.is_closed() {
@@ -158,7 +173,11 @@ impl Core {
 
     /// The engine of this process, if it has one.
     pub(crate) fn running(&self) -> Option<Handle> {
-        let slot = self.slot().read().unwrap_or_else(PoisonError::into_inner);
+        let slot = self
+            .slot()
+            .engine
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
         slot.clone().filter(|handle| !handle.is_closed())
     }
 
@@ -178,7 +197,12 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
-    fn slot(&self) -> &RwLock<Option<Handle>> {
+    /// The queues of this process's fail-open callers.
+    pub(super) fn turns(&self) -> &Turns {
+        &self.slot().turns
+    }
+
+    fn slot(&self) -> &EngineSlot {
         let process = std::process::id();
         let is_ours = |slot: &&EngineSlot| {
             let taken = slot.process.compare_exchange(0, process, SeqCst, SeqCst);
@@ -187,7 +211,7 @@ impl Core {
         // If all slots are taken, this process shares the last one with an ancestor. The only risk is that it has
         // inherited that slot in a locked state.
         let slot = self.engines.iter().find(is_ours);
-        &slot.unwrap_or(&self.engines[GENERATIONS - 1]).engine
+        slot.unwrap_or(&self.engines[GENERATIONS - 1])
     }
 
     /// The comparison of the servers behind a node's name, if the node needs one.
@@ -319,7 +343,7 @@ mod tests {
         core.engine().unwrap();
         let (found, has_found) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
-            let _reading = core.slot().read();
+            let _reading = core.slot().engine.read();
             scope.spawn(|| found.send(core.engine().is_ok()));
             assert_eq!(has_found.recv_timeout(Duration::from_secs(10)), Ok(true));
         });

@@ -5,6 +5,8 @@ pub(crate) mod client;
 
 pub(crate) mod lock;
 
+pub(crate) mod fail_open;
+
 mod ticket_calls;
 
 pub(crate) mod ready;

@@ -129,6 +129,12 @@ impl<'a> Retries<'a> {
             && round.votes.iter().any(|node| node.vote.is_unconnected())
     }
 
+    /// Makes the error of one attempt describe the whole call.
+    pub(crate) fn explain(&self, error: AcquireError) -> AcquireError {
+        let limit = self.limit().filter(|_| !self.wait.is_zero());
+        error.ended_by(limit, self.waited())
+    }
+
     /// The limit that the call has reached, if any.
     fn limit(&self) -> Option<WaitLimit> {
         match self.retry.attempts {

@@ -111,6 +111,15 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         LogEvent::Disagreement(difference) => {
             warn!(%difference, "another client's settings endanger exclusion");
         }
+        LogEvent::Unlocked { cause, runs } => {
+            warn!(%cause, runs, "no quorum: fail-open work runs without its lock");
+        }
+        LogEvent::LockingResumed { runs } => {
+            info!(
+                runs,
+                "the quorum is back: fail-open work takes its lock again"
+            );
+        }
         LogEvent::Lost { resource, loss } => {
             warn!(resource = %Printable(&resource), %loss, "lock lost");
         }

@@ -320,6 +320,7 @@ impl AllSeries {
                     self.one(&table::LOSSES, Value::Loss(loss));
                 }
             }
+            Meter::UnlockedRun => self.one(&table::UNLOCKED_RUNS, Value::None),
             Meter::HandedOver => self.one(&table::HANDOFFS, Value::None),
             Meter::Extending { late } => self.time(&table::EXTENSION_LAG, late),
             Meter::Renewed { left } => {

@@ -2,13 +2,14 @@
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::hold::Hold;
 use super::id::{LockId, WaiterId};
+use super::outages::HealthSignal;
 use super::pools::{Demand, Registry};
 use super::spec::Spec;
 use super::wake::waking;
@@ -126,6 +127,10 @@ pub(crate) enum Command {
     /// Initialises the nodes as the first `acquire` would. A new or restarted node must wait out the restart delay
     /// before its grants count, and this command starts that delay early (P10).
     Prepare,
+    /// From now on, the engine publishes whether a quorum can grant.
+    PublishHealth(Arc<HealthSignal>),
+    /// A caller works without its lock. The engine may make this try, to learn whether the outage is over.
+    UnlockedRun(Box<Acquire>),
 }
 
 impl Command {
@@ -136,6 +141,8 @@ impl Command {
             Command::Acquire(_)
                 | Command::AcquireAll(_)
                 | Command::Prepare
+                | Command::PublishHealth(_)
+                | Command::UnlockedRun(_)
                 | Command::Renew(_)
                 | Command::ReleaseTicket { .. }
         )
@@ -275,6 +282,7 @@ struct Channel {
     waiters: AtomicU64,
     process: u32,
     registry: Registry,
+    health: OnceLock<Arc<HealthSignal>>,
     /// Dropping the barrier waits for the engine, which must first see that `commands` is closed. So this field is
     /// declared last.
     barrier: Option<ExitBarrier>,
@@ -301,6 +309,7 @@ impl Handle {
             waiters: AtomicU64::new(1),
             process: std::process::id(),
             registry: Registry::default(),
+            health: OnceLock::new(),
             barrier,
         }))
     }
@@ -317,6 +326,15 @@ impl Handle {
         new: impl FnOnce() -> T,
     ) -> Arc<T> {
         self.0.registry.get_or_insert(key, new)
+    }
+
+    /// Whether a quorum can grant. The engine begins to judge that at the first call.
+    pub(crate) fn health(&self) -> &HealthSignal {
+        self.0.health.get_or_init(|| {
+            let signal = Arc::default();
+            self.send(Command::PublishHealth(Arc::clone(&signal)));
+            signal
+        })
     }
 
     /// Whether both handles belong to the same engine.

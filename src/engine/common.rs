@@ -4,6 +4,7 @@ use super::id::{LockId, WaiterId};
 use super::inbox::Inbox;
 use super::last_chance::LastChance;
 use super::nodes::Nodes;
+use super::outages::Outages;
 use super::outbox::Outbox;
 use super::scheduler::{JobClass, Sample, Scheduler};
 use super::shutdown::Shutdown;
@@ -54,6 +55,8 @@ pub(crate) struct CommonState {
     /// The number of leases that the client holds.
     pub(super) leases: usize,
     pub(super) last_chance: LastChance,
+    /// `None` until the first call that fails open.
+    pub(super) outages: Option<Box<Outages>>,
     pub(super) shutdown: Shutdown,
 }
 
@@ -77,6 +80,7 @@ impl CommonState {
             intent_owner: None,
             leases: 0,
             last_chance: LastChance::default(),
+            outages: None,
             shutdown: Shutdown::default(),
         }
     }

@@ -43,6 +43,10 @@ pub(crate) enum LogEvent {
     Disagreement(Box<Disagreement>),
     /// A lock was lost before its holder released it.
     Lost { resource: Arc<[u8]>, loss: Loss },
+    /// Work runs without its lock. `runs` counts from the last recovery.
+    Unlocked { cause: String, runs: u64 },
+    /// The outage is over, after this many runs without a lock.
+    LockingResumed { runs: u64 },
     /// The result of an extension, for the debug log.
     Extended {
         resource: Arc<[u8]>,

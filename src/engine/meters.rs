@@ -45,6 +45,8 @@ pub(crate) enum Meter {
     Released { held: Duration, lost: Option<Loss> },
     /// A lock was handed over inside the client. `Released` and `Held` are counted as well.
     HandedOver,
+    /// Work has begun without its lock, during an outage.
+    UnlockedRun,
     /// An extension begins, `late` after its scheduled time.
     Extending { late: Duration },
     /// An extension has reached its quorum, with `left` of the old validity remaining.

@@ -16,6 +16,7 @@
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`last_chance`] | whether a lease that is about to end needs an attempt to connect |
+//! | [`outages`] | whether a quorum can grant, for the callers that fail open |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`renewals`] | the rounds that renew a ticket, and have no entry |
 //! | [`watchers`] | callers that follow a key without acquiring it |
@@ -54,6 +55,7 @@ mod lock;
 mod log_event;
 mod meters;
 mod nodes;
+mod outages;
 mod outbox;
 mod pools;
 mod renewals;
@@ -87,6 +89,8 @@ pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
 use nodes::ConnectionState::{Connecting, Down, Ready, Silent};
 use nodes::{Availability, ConnectionState};
+pub(crate) use outages::Health;
+use outages::Outages;
 pub(crate) use pools::Demand;
 use renewals::Renewals;
 use reporter::Reporter;
@@ -194,6 +198,17 @@ impl Engine {
             Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.common),
             // The hub passes this on to the connections, so the engine has nothing to do.
             Command::Prepare => {}
+            Command::PublishHealth(signal) => {
+                self.common.outages = Some(Outages::new(signal, &self.common, now));
+            }
+            Command::UnlockedRun(acquire) => {
+                let is_due = self
+                    .common
+                    .with_outages(|outages, common| outages.on_unlocked_run(common, now));
+                if is_due == Some(true) {
+                    self.acquire(*acquire, now);
+                }
+            }
             Command::Nodes(reply) => answer(reply, self.statuses(now)),
             Command::Query {
                 node,
@@ -325,6 +340,12 @@ impl Engine {
         self.prune();
     }
 
+    /// Tells the callers that fail open whether a quorum can grant. They must know that before they get a step's errors.
+    pub(crate) fn publish_health(&mut self, now: Instant) {
+        self.common
+            .with_outages(|outages, common| outages.publish(common, now));
+    }
+
     /// When [`Engine::handle_timeout`] must be called next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let times = [
@@ -335,6 +356,10 @@ impl Engine {
             self.reporter.as_ref().and_then(Reporter::next_timeout),
             self.common.scheduler.resume_at(),
             self.common.nodes.next_change(),
+            self.common
+                .outages
+                .as_deref()
+                .and_then(Outages::next_timeout),
         ];
         times.into_iter().flatten().min()
     }

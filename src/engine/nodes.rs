@@ -63,6 +63,7 @@ struct Node {
     since: Instant,
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
+    first_connection: Option<Duration>,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
@@ -136,6 +137,7 @@ impl Nodes {
             primary: None,
             since: now,
             connected_at: None,
+            first_connection: None,
             served_at: None,
             error: None,
             outages: OutageLog::default(),
@@ -168,7 +170,16 @@ impl Nodes {
         selected.map(|(index, _)| index).collect()
     }
 
-    fn ready(&self) -> NodeSet {
+    pub(super) fn link(&self, node: usize) -> &ConnectionState {
+        &self.nodes[node].link
+    }
+
+    /// How long the node's first connection took, or `None` if it has had none.
+    pub(super) fn first_connection(&self, node: usize) -> Option<Duration> {
+        self.nodes[node].first_connection
+    }
+
+    pub(super) fn ready(&self) -> NodeSet {
         self.select(|node| matches!(node.link, ConnectionState::Ready))
     }
 
@@ -294,8 +305,13 @@ impl Nodes {
 
     /// Whether so many nodes reject this client permanently that waiting is pointless.
     pub(super) fn is_rejected(&self) -> bool {
+        self.rejecting().len() > self.quorum.spare()
+    }
+
+    /// The nodes that permanently refuse this client a connection.
+    pub(super) fn rejecting(&self) -> NodeSet {
         let rejects = |node: &Node| matches!(&node.link, ConnectionState::Down(why) if node.rejects_permanently(why));
-        self.select(rejects).len() > self.quorum.spare()
+        self.select(rejects)
     }
 
     /// Whether a quorum is out of reach because too many nodes reject this client permanently, or have been replicas
@@ -437,6 +453,7 @@ impl Nodes {
         let lost_data = self.roster.read(index, identity, received);
         let node = &mut self.nodes[index];
         node.connected_at = Some(now);
+        node.first_connection.get_or_insert(now.since(node.since));
         node.error = None;
         self.report_connection(index, outbox, now);
         lost_data

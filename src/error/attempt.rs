@@ -50,6 +50,8 @@ pub(crate) enum Headline {
     Overloaded(Overload),
     /// One lock of a set was lost before the whole set was acquired.
     NotJoined,
+    /// Another fail-open caller of this client has kept the turn to work.
+    Occupied,
     Over,
 }
 
@@ -116,7 +118,7 @@ impl Attempt {
     /// Wraps the attempt in the error that its headline stands for.
     pub(crate) fn into_error(self) -> AcquireError {
         let error = match self.headline {
-            Headline::Contended | Headline::Over => AcquireError::Contended,
+            Headline::Contended | Headline::Over | Headline::Occupied => AcquireError::Contended,
             Headline::Unavailable | Headline::Overloaded(_) => AcquireError::Unavailable,
             Headline::Rejected => AcquireError::Rejected,
             Headline::TooSlow | Headline::NotJoined => AcquireError::TooSlow,
@@ -216,6 +218,13 @@ impl fmt::Display for Attempt {
             Headline::Overloaded(why) => {
                 write!(f, "lock {name} was not acquired in {:.1?}", self.waited)?;
                 return write!(f, ", because the client is overloaded: {why}");
+            }
+            Headline::Occupied => {
+                write!(
+                    f,
+                    "lock {name} is in use by another fail-open caller of this client"
+                )?;
+                return self.write_limit(f);
             }
             Headline::NotJoined => {
                 write!(f, "lock {name} was lost before its set was complete")?;

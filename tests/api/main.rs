@@ -13,6 +13,7 @@ mod config_forms;
 #[cfg(feature = "serde")]
 mod config_serde;
 mod disagreement;
+mod fail_open;
 mod fuzz;
 mod in_memory;
 mod jobs;

@@ -5,6 +5,7 @@
 mod capture;
 mod disagreement;
 mod drift;
+mod fail_open;
 mod outages;
 #[cfg(feature = "postgres")]
 mod postgres;

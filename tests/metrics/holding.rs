@@ -106,3 +106,22 @@ fn voluntary_release_is_not_a_loss() {
     }
     meters.await_value("quorumlock_held_locks", 0.0);
 }
+
+#[test]
+fn only_work_without_its_lock_counts_as_unlocked() {
+    let meters = Meters::start();
+    let (_clock, cluster) = manual_cluster();
+    let lock = client(&cluster, |config| config).lock("job").fail_open();
+    block_on(lock.run(async |_| ())).unwrap();
+    (0..3).for_each(|node| cluster.node(node).fail_with(FaultKind::OutOfMemory));
+    // The second look finds the value, so this call has no work to do.
+    let mut values = [None, Some(())].into_iter();
+    let look = || std::future::ready(values.next().ok_or(()));
+    assert_eq!(
+        block_on(lock.fill_once(look, async |_| Err(()))).unwrap(),
+        Ok(())
+    );
+    block_on(lock.run(async |_| ())).unwrap();
+    block_on(lock.try_run(async |_| ())).unwrap();
+    meters.await_value("quorumlock_unlocked_runs_total", 2.0);
+}

@@ -9,6 +9,7 @@ mod connections;
 mod contract;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod fail_open;
 mod order;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -47,6 +47,7 @@ mod duplicate_nodes;
 mod election;
 mod exclusion;
 mod extend;
+mod fail_open;
 mod fencing;
 mod fleet;
 mod gate;

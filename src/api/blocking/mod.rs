@@ -48,6 +48,7 @@ mod client;
 
 mod lock;
 
+mod fail_open;
 mod guard;
 mod jobs;
 mod wait;
@@ -56,6 +57,7 @@ mod wait;
 #[doc(hidden)]
 pub use crate::Held;
 pub use client::Client;
+pub use fail_open::FailOpen;
 pub use guard::Guard;
 pub use jobs::{Job, Leader, Watcher};
 pub use lock::Lock;

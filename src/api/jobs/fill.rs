@@ -1,22 +1,23 @@
-//! Waits until a lock is free without acquiring it. `fill_once` uses that wait to let one caller fill a cache (P37).
+//! Lets one caller fill a cache, while the others wait for the value (P37).
 
+use std::future::pending;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::Notify;
 
-use super::observer::{Interest, Observation, Observer, not_awaited};
-use crate::api::admin::LockState;
-use crate::api::background;
+use super::free::{not_free, wait_until_free};
+use super::observer::Observation;
 use crate::api::broadcast::Broadcaster;
-use crate::api::core::try_limit;
-use crate::api::guard::Held;
+use crate::api::core::call_limit;
+use crate::api::guard::{Guard, Held};
 use crate::api::lock::{Lock, Resource};
 use crate::api::retries::Retries;
-use crate::error::{AcquireError, Attempt, Headline, NodeVote, RunError, Vote};
-use crate::proto::{FaultKind, KeyState};
+use crate::error::{AcquireError, RunError};
 use crate::quorum::{Jitter, Retry};
 
 /// The pauses between attempts at a lock that looks free and cannot be acquired.
@@ -26,44 +27,7 @@ const RETRY: Retry = Retry::doubling(
     Jitter::Full,
 );
 
-/// The channel on which one waiting caller receives each newly read state of the lock.
-type Waiter = UnboundedSender<Arc<Observation>>;
-
 impl Lock {
-    /// Waits until the lock has no holder, without acquiring it. All callers that wait are woken
-    /// together, and those of one client share one subscription and one read.
-    ///
-    /// `Ok` means that the lock was free at some moment during the call. It may be held again by the
-    /// time the call returns, and a lock that is handed from waiter to waiter may never be seen free.
-    /// The wait is limited by [`Lock::wait`] or the setting `wait`, and not by a number of attempts.
-    ///
-    /// # Errors
-    /// [`AcquireError::Contended`] or [`AcquireError::Unavailable`] at the end of the wait,
-    /// [`AcquireError::Invalid`] for a set or a shared lock, and otherwise as for [`Lock::acquire`].
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # #[cfg(feature = "test-util")] {
-    /// # futures::executor::block_on(async {
-    /// # let client = quorumlock::Client::in_memory(5);
-    /// // Start serving only when no migration is running.
-    /// client.lock("migration").wait_until_free().await?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
-    /// # }
-    /// ```
-    #[doc(alias = "wait_for_unlock")]
-    pub fn wait_until_free(&self) -> impl Future<Output = Result<(), AcquireError>> + use<> {
-        let lock = self.clone();
-        async move {
-            let resource = lock.single("wait_until_free")?;
-            wait_until_free(&resource, lock.wait_limit()).await
-        }
-    }
-
     /// Returns a value from your cache. On a miss, only one caller across all processes computes the value.
     ///
     /// `look` reads the cache. On a miss, one caller gets the lock, calls `look` again, and runs `fill`, which must
@@ -72,7 +36,8 @@ impl Lock {
     /// passes through the lock's store.
     ///
     /// A caller whose wait fails calls `look` once more before it gives up. With [`Lock::at_least`] the lock stays taken
-    /// after the fill, so waiting callers get the value only when that time or their wait ends.
+    /// after the fill, so the waiting callers of other clients get the value only when that time or their wait ends.
+    /// To fill the cache during an outage too, use [`FailOpen::fill_once`](crate::FailOpen::fill_once).
     ///
     /// The call ends in `await??`: the first `?` is for the lock, the second for the closures.
     ///
@@ -114,153 +79,206 @@ impl Lock {
         let lock = self.clone();
         async move {
             let resource = lock.single("fill_once").map_err(AcquireError::from)?;
-            let mut retries = Retries::new(&resource.core, RETRY, lock.wait_limit());
-            let mut has_waited = false;
-            let guard = loop {
-                if let Some(found) = look().await.transpose() {
-                    return Ok(found);
-                }
-                if has_waited {
-                    // The lock became free but the cache is still empty. Either the caller that ran `fill` failed, or
-                    // several callers tried the lock at once and none got it. A random pause lets one caller win.
-                    retries.pause().await?;
-                }
-                let waited = match lock.try_acquire().await {
-                    Ok(guard) => break guard,
-                    Err(error) if error.is_retryable() && !retries.left().is_zero() => {
-                        retries.note(&error);
-                        wait_until_free(&resource, retries.left()).await
-                    }
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = waited {
-                    // The lock can outlast the fill: it may have `at_least`, or its release may have failed.
-                    return look().await.transpose().ok_or(error.into());
-                }
-                has_waited = true;
+            let mut miss = match Miss::look(&lock, &resource, &mut look).await? {
+                Break(found) => return Ok(found),
+                Continue(miss) => miss,
             };
-            let look_or_fill = |held| async move {
-                // The previous holder may have filled the cache since this caller looked.
-                if let Some(found) = look().await.transpose() {
-                    return found;
-                }
-                fill(held).await
+            let take = |waited| try_in_time(&lock, &resource, waited);
+            let guard = match miss.contend(&mut look, take, pending).await? {
+                Break(found) => return Ok(found),
+                Continue(guard) => guard,
             };
-            lock.run_with(guard, look_or_fill).await
+            lock.run_with(guard, |held| miss.fill(look, || fill(held)))
+                .await
         }
     }
 }
 
-async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), AcquireError> {
-    let nodes = Broadcaster::start(&resource.core)?;
-    let started = nodes.now();
-    let (waiter, mut observations) = mpsc::unbounded_channel();
-    let group = join_group(resource)?;
-    let _ = group.send(waiter);
-    // The first read may outlast the wait by as much as a round of `acquire`, so that a zero wait still reads the lock.
-    let first_limit = if limit < nodes.node_timeout {
-        try_limit(nodes.node_timeout)
-    } else {
-        limit.saturating_add(nodes.node_timeout)
-    };
-    let mut next = match select(pin!(observations.recv()), pin!(nodes.sleep(first_limit))).await {
-        Either::Left((received, _)) => received,
-        Either::Right((slept, _)) => {
-            slept?;
-            Some(Arc::new(Observation::unanswered(&nodes).await))
-        }
-    };
-    let mut timeout = pin!(nodes.sleep(limit.saturating_sub(nodes.now().since(started))));
-    loop {
-        let observation = next.filter(|_| !resource.core.is_closed());
-        let observation = observation.ok_or(AcquireError::Closed)?;
-        if observation.state == LockState::Free {
-            return Ok(());
-        }
-        if !is_rejected(&nodes, &observation) {
-            match select(timeout.as_mut(), pin!(observations.recv())).await {
-                Either::Left((slept, _)) => slept?,
-                Either::Right((received, _)) => {
-                    next = received;
-                    continue;
-                }
+/// Tries the lock for a call that has already `waited`. A try by itself may wait for connections, which can outlast an
+/// acquisition with the same `wait`.
+async fn try_in_time(
+    lock: &Lock,
+    resource: &Resource,
+    waited: Duration,
+) -> Result<Guard, AcquireError> {
+    let (nodes, wait) = (Broadcaster::start(&resource.core)?, lock.wait_limit());
+    if wait.is_zero() {
+        return lock.try_acquire().await;
+    }
+    let left = call_limit(wait, nodes.node_timeout).saturating_sub(waited);
+    // A caller whose `look` has used up its time still gets one round.
+    let timeout = nodes.sleep(left.max(nodes.node_timeout));
+    match select(pin!(lock.try_acquire()), pin!(timeout)).await {
+        Either::Left((outcome, _)) => return outcome,
+        Either::Right((slept, _)) => slept?,
+    }
+    let observation = Observation::unanswered(&nodes).await;
+    Err(not_free(resource, &nodes, &observation, waited))
+}
+
+/// Counts the fills of one name in one client. Its other callers thus learn of the value without the nodes.
+#[derive(Default)]
+struct Fills {
+    count: AtomicU64,
+    counted: Notify,
+}
+
+/// A caller's subscription to [`Fills`].
+struct FillWatch {
+    fills: Arc<Fills>,
+    /// The count at the caller's last look, or `None` if it may have missed a fill.
+    seen: Option<u64>,
+}
+
+impl FillWatch {
+    /// Awaits `step`, and calls `look` whenever this client has filled the cache meanwhile.
+    async fn during<S: Future, T, E, LW>(
+        &mut self,
+        step: S,
+        look: &mut impl FnMut() -> LW,
+    ) -> ControlFlow<Result<T, E>, S::Output>
+    where
+        LW: Future<Output = Result<Option<T>, E>>,
+    {
+        let mut step = pin!(step);
+        loop {
+            let counted = self.fills.counted.notified();
+            let count = self.fills.count.load(SeqCst);
+            if self.seen.replace(count) != Some(count)
+                && let Some(found) = look().await.transpose()
+            {
+                return Break(found);
+            }
+            if let Either::Left((output, _)) = select(step.as_mut(), pin!(counted)).await {
+                return Continue(output);
             }
         }
-        let waited = nodes.now().since(started);
-        return Err(not_free(resource, &nodes, &observation, waited));
     }
 }
 
-/// Returns the channel on which callers register with the client's observer task for this lock, and starts that task if
-/// none is running. The task ends when the last caller drops the channel.
-fn join_group(resource: &Resource) -> Result<Arc<UnboundedSender<Waiter>>, AcquireError> {
-    let engine = resource.core.engine()?;
-    Ok(engine.shared(&resource.key, || {
-        let (inlet, arrivals) = mpsc::unbounded_channel();
-        let observer = Observer::start(resource, &engine, Interest::Release);
-        background::spawn(observe(observer, arrivals));
-        inlet
-    }))
+/// A call that has not found its value in the cache. Its steps return `Break` with the value once `look` finds that.
+pub(crate) struct Miss<'a> {
+    resource: &'a Resource,
+    retries: Retries<'a>,
+    watch: FillWatch,
 }
 
-async fn observe(observer: Observer, mut arrivals: UnboundedReceiver<Waiter>) {
-    let mut waiters = Vec::from_iter(arrivals.recv().await);
-    while !arrivals.is_closed() {
-        // Add new callers before the read starts. A caller must not receive a read that started before its call,
-        // because that result may be stale.
-        waiters.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
-        let observation = Arc::new(observer.read().await);
-        waiters.retain(|waiter| waiter.send(Arc::clone(&observation)).is_ok());
-        let changed = observer.changed(&observation.state, Duration::MAX);
-        match select(pin!(changed), pin!(arrivals.recv())).await {
-            Either::Left((Ok(()), _)) => {}
-            Either::Right((Some(waiter), _)) => waiters.push(waiter),
-            Either::Left((Err(_), _)) | Either::Right((None, _)) => return,
+impl<'a> Miss<'a> {
+    /// Starts the call's wait, and reads the cache. A hit does not involve the client.
+    pub(crate) async fn look<T, E, LW>(
+        lock: &Lock,
+        resource: &'a Resource,
+        look: &mut impl FnMut() -> LW,
+    ) -> Result<ControlFlow<Result<T, E>, Self>, AcquireError>
+    where
+        LW: Future<Output = Result<Option<T>, E>>,
+    {
+        let retries = Retries::new(&resource.core, RETRY, lock.wait_limit());
+        if let Some(found) = look().await.transpose() {
+            return Ok(Break(found));
         }
+        let key = [&resource.key[..], b":fills"].concat();
+        let fills = resource.core.engine()?.shared(&key, Fills::default);
+        let seen = Some(fills.count.load(SeqCst));
+        let watch = FillWatch { fills, seen };
+        Ok(Continue(Miss {
+            resource,
+            retries,
+            watch,
+        }))
+    }
+
+    pub(crate) fn left(&self) -> Duration {
+        self.retries.left()
+    }
+
+    /// Calls `take`, with the time that the call has waited, until it gives the right to fill the cache. Between two
+    /// calls this waits until the lock is free, or until `interrupt` completes.
+    pub(crate) async fn contend<G, T, E, LW, TW, IW>(
+        &mut self,
+        look: &mut impl FnMut() -> LW,
+        take: impl Fn(Duration) -> TW,
+        interrupt: impl Fn() -> IW,
+    ) -> Result<ControlFlow<Result<T, E>, G>, AcquireError>
+    where
+        LW: Future<Output = Result<Option<T>, E>>,
+        TW: Future<Output = Result<G, AcquireError>>,
+        IW: Future<Output = ()>,
+    {
+        let Miss {
+            resource,
+            retries,
+            watch,
+        } = self;
+        let error = loop {
+            let error = match watch.during(take(retries.waited()), look).await {
+                Break(found) => return Ok(Break(found)),
+                Continue(Ok(taken)) => return Ok(Continue(taken)),
+                Continue(Err(error)) => error,
+            };
+            if !error.is_retryable() || retries.left().is_zero() {
+                break error;
+            }
+            retries.note(&error);
+            if !error.is_contended() {
+                // A fill may have ended during the first look, and no quorum will show its release.
+                watch.seen = None;
+            }
+            let free = unless(interrupt(), async {
+                let left = retries.left();
+                wait_until_free(resource, left, left).await
+            });
+            match watch.during(free, look).await {
+                Break(found) => return Ok(Break(found)),
+                // If the wait has ended without a read from a quorum, a last try decides.
+                Continue(None | Some(Ok(()) | Err(AcquireError::Unavailable(_)))) => {}
+                Continue(Some(Err(error))) => break error,
+            }
+            if let Some(found) = look().await.transpose() {
+                return Ok(Break(found));
+            }
+            // The lock became free but the cache is still empty. Either the caller that ran `fill` failed, or several
+            // callers tried the lock at once and none got it. A random pause lets one caller win.
+            match watch
+                .during(unless(interrupt(), retries.pause()), look)
+                .await
+            {
+                Break(found) => return Ok(Break(found)),
+                Continue(paused) => paused.transpose()?,
+            };
+        };
+        let error = retries.explain(error);
+        // The lock can outlast the fill: it may have `at_least`, or its release may have failed.
+        look().await.transpose().map(Break).ok_or(error)
+    }
+
+    /// Runs `fill` if the value is still missing, and tells the client's other callers when the cache has it.
+    pub(crate) async fn fill<T, E, LW, FW>(
+        self,
+        mut look: impl FnMut() -> LW,
+        fill: impl FnOnce() -> FW,
+    ) -> Result<T, E>
+    where
+        LW: Future<Output = Result<Option<T>, E>>,
+        FW: Future<Output = Result<T, E>>,
+    {
+        let value = 'value: {
+            // The previous holder may have filled the cache since this caller looked.
+            if let Some(found) = look().await? {
+                break 'value found;
+            }
+            fill().await?
+        };
+        self.watch.fills.count.fetch_add(1, SeqCst);
+        self.watch.fills.counted.notify_waiters();
+        Ok(value)
     }
 }
 
-/// Whether so many nodes refuse this client that waiting is pointless.
-fn is_rejected(nodes: &Broadcaster, observation: &Observation) -> bool {
-    let rejects = |key: &&KeyState| match key {
-        KeyState::Failed(fault) => fault.is_permanent(),
-        key => **key == KeyState::Foreign,
-    };
-    observation.keys.iter().filter(rejects).count() > nodes.quorum().spare()
-}
-
-fn not_free(
-    resource: &Resource,
-    nodes: &Broadcaster,
-    observation: &Observation,
-    waited: Duration,
-) -> AcquireError {
-    let vote = |(node, key): (&Arc<str>, &KeyState)| NodeVote {
-        node: Arc::clone(node),
-        vote: match key {
-            KeyState::Lock { left, .. } => Vote::Held { left: *left },
-            KeyState::Shared { left, .. } => Vote::Shared { left: *left },
-            KeyState::Reserved { left } => Vote::Promised { left: *left },
-            KeyState::Absent => Vote::Absent,
-            KeyState::Foreign => Vote::Failed(FaultKind::NotALock.into()),
-            KeyState::Failed(fault) if *fault == not_awaited() => Vote::NotWaitedFor,
-            KeyState::Failed(fault) => Vote::Failed(fault.clone()),
-        },
-    };
-    let votes = nodes.names.iter().zip(&observation.keys).map(vote);
-    Attempt {
-        headline: match observation.state {
-            _ if is_rejected(nodes, observation) => Headline::Rejected,
-            LockState::Unknown => Headline::Unavailable,
-            _ => Headline::Contended,
-        },
-        resource: Arc::clone(&resource.name),
-        votes: votes.collect(),
-        needed: nodes.quorum().needed(),
-        rounds: 0,
-        waited,
-        held_here: false,
-        limit: None,
+/// Awaits `step`, or returns `None` if `interrupt` completes first.
+async fn unless<S: Future>(interrupt: impl Future<Output = ()>, step: S) -> Option<S::Output> {
+    match select(pin!(interrupt), pin!(step)).await {
+        Either::Left(_) => None,
+        Either::Right((output, _)) => Some(output),
     }
-    .into_error()
 }

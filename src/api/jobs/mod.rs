@@ -6,7 +6,8 @@
 mod calendar;
 pub(super) mod done_mark;
 mod election;
-mod fill;
+pub(super) mod fill;
+mod free;
 mod observer;
 mod once;
 mod schedule;

@@ -123,7 +123,7 @@ impl Lock {
 
     /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
     #[allow(clippy::manual_async_fn)]
-    pub(super) fn claim(
+    pub(crate) fn claim(
         &self,
         wait: Wait,
         ticket: Option<&Secret>,

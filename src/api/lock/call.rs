@@ -10,6 +10,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::sync::oneshot;
 
+use super::Lock;
 use super::part::LockPart;
 use crate::api::guard::HeldPart;
 use crate::api::overrides::Overrides;
@@ -20,6 +21,20 @@ use crate::engine::{
 use crate::error::{AcquireError, Attempt, Headline, Printable, WaitLimit};
 use crate::proto::queue::MIN_WAIT_TO_YIELD;
 use crate::quorum::Wait;
+
+impl Lock {
+    /// Tells the engine that work begins without this lock. Nobody awaits the try, so its grant is released at once.
+    pub(crate) fn report_unlocked_run(&self) {
+        if let [part] = self.parts()
+            && let Ok(spec) = part.spec(&self.overrides)
+            && let Ok((acquire, mut call)) =
+                part.call(spec, Wait::For(Duration::ZERO), AcquireKind::Single)
+        {
+            call.answered = true;
+            call.handle.send(Command::UnlockedRun(Box::new(acquire)));
+        }
+    }
+}
 
 impl LockPart {
     pub(super) fn held(&self, claim: Claim) -> HeldPart {
@@ -218,7 +233,7 @@ impl Deadline {
 }
 
 /// Resolves at `at`, or when the engine ends.
-pub(super) fn alarm(engine: &Handle, at: Instant) -> oneshot::Receiver<()> {
+pub(crate) fn alarm(engine: &Handle, at: Instant) -> oneshot::Receiver<()> {
     let (reply, alarm) = oneshot::channel();
     engine.send(Command::Alarm { at, reply });
     alarm

@@ -33,6 +33,7 @@ mod set;
 mod votes;
 
 use any::Pool;
+pub(super) use call::alarm;
 use options::HoldOptions;
 pub(crate) use options::Resource;
 use part::LockPart;

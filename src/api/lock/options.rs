@@ -10,6 +10,7 @@ use crate::api::core::Core;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::config::show;
+use crate::engine::Terms;
 use crate::error::{ConfigError, Origin, Printable};
 
 #[derive(Clone, Default)]
@@ -25,6 +26,7 @@ pub(crate) struct Resource {
     pub(crate) core: Arc<Core>,
     pub(crate) name: Arc<[u8]>,
     pub(crate) key: Arc<[u8]>,
+    pub(crate) terms: Arc<Terms>,
 }
 
 impl Lock {
@@ -86,12 +88,34 @@ impl Lock {
             Target::Invalid(error) => Err(refused(error.clone())),
             Target::All(_) | Target::Any(_) => invalid("a set"),
             Target::One(_) if self.overrides.shared => invalid("a shared lock"),
-            Target::One(part) => Ok(Resource {
-                core: Arc::clone(&part.core),
-                name: Arc::clone(&part.resource),
-                key: part.spec(&self.overrides).map_err(refused)?.key,
-            }),
+            Target::One(part) => {
+                let spec = part.spec(&self.overrides).map_err(refused)?;
+                Ok(Resource {
+                    core: Arc::clone(&part.core),
+                    name: Arc::clone(&part.resource),
+                    key: spec.key,
+                    terms: spec.terms,
+                })
+            }
         }
+    }
+
+    /// As [`Lock::single`], and also refuses a minimum hold time.
+    pub(crate) fn single_without_minimum(&self, call: &str) -> Result<Resource, ConfigError> {
+        if self
+            .options
+            .as_ref()
+            .is_some_and(|options| !options.at_least.is_zero())
+        {
+            let problem = "cannot keep a minimum time without the lock's servers";
+            let error = ConfigError::new(problem, "leave out `at_least`");
+            return Err(refused(error.of(
+                call,
+                "a lock with at_least",
+                &Origin::Code,
+            )));
+        }
+        self.single(call)
     }
 
     pub(super) fn check_options(&self) -> Result<(), ConfigError> {

@@ -240,6 +240,7 @@ impl LockContext<'_> {
             self.common.rtt.record(sample);
         }
         self.common.outbox.count(Meter::Round(Ended::Granted));
+        self.common.note_round(&round, None, now);
         self.pass_pausing_caller(&round, now);
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {

@@ -134,10 +134,15 @@ fn server_fault(error: &DbError) -> Fault {
             "the server is too old: locks need PostgreSQL 12 or later",
         ),
         // The server's words name only our own lock_timeout.
-        Some(kind) if code == "55P03" => Fault::new(
-            kind,
-            "another transaction has locked the table quorumlock_lease, or this lock's row",
-        ),
+        Some(kind) if code == "55P03" => {
+            let detail =
+                "another transaction has locked the table quorumlock_lease, or this lock's row";
+            // The wait for a row's owner names that row in the error's context.
+            match error.where_() {
+                Some(_) => Fault::new(kind, detail),
+                None => Fault::new(kind, detail).caused_by(Cause::TableLocked),
+            }
+        }
         kind => Fault::new(kind.unwrap_or(FaultKind::ServerError), error.message()),
     }
 }

@@ -90,6 +90,7 @@ suite! {
         fill_once_and_wait_until_free_work_across_clients;
     outages:
         hung_store_is_reported_in_time
+        fail_open_work_goes_on_without_the_store
         tokens_grow_across_store_crashes
         release_during_an_outage_takes_effect_after_it;
 }

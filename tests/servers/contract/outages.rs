@@ -72,3 +72,23 @@ pub fn release_during_an_outage_takes_effect_after_it(fixture: &Fixture) {
         drop(lock.acquire().await.expect("nobody has it"));
     });
 }
+
+pub fn fail_open_work_goes_on_without_the_store(fixture: &Fixture) {
+    let client = fixture.steady_client();
+    let lock = client.lock("job").wait(30 * TTL).fail_open();
+    let is_locked = async || lock.run(async |held| held.is_some()).await.unwrap();
+    block_on(async {
+        let guard = take(&client, "job").await;
+        assert_eq!(lock.try_run(async |_| ()).await.unwrap(), None);
+        drop(guard);
+        assert!(is_locked().await);
+        fixture.pause();
+        assert!(!is_locked().await);
+        fixture.resume();
+        soon(is_locked).await;
+        fixture.kill();
+        assert!(!is_locked().await);
+        fixture.restart();
+        soon(is_locked).await;
+    });
+}

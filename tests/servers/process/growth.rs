@@ -76,6 +76,46 @@ fn child_process_acquires_and_releases_many_locks() {
     });
 }
 
+#[test]
+fn fail_open_names_leave_no_memory() {
+    let mut worker = Worker::start(
+        "process::growth::child_process_fails_open_on_many_names",
+        &[],
+    );
+    let grown: u64 = worker
+        .hear("grown ", Duration::from_secs(600))
+        .parse()
+        .expect("a number");
+    assert!(grown < 2 << 10, "{grown} kB");
+}
+
+/// Uses 100,000 names, or a million in the full tier. An outage keeps that quick, and a name has the same queue in it.
+#[test]
+#[ignore = "runs as a child process of other tests"]
+fn child_process_fails_open_on_many_names() {
+    let cluster = quorumlock::testing::Cluster::new(1);
+    cluster.node(0).kill();
+    let (client, mut before) = (cluster.client(), 0);
+    block_on(async {
+        for name in 0..pick(100_000, 1_000_000) {
+            let lock = client.lock(format!("name-{name}")).fail_open();
+            let filled = lock.fill_once(
+                || async { Ok::<_, ()>(None) },
+                async |held| Ok(held.is_some()),
+            );
+            assert_eq!(filled.await.unwrap(), Ok(false));
+            if name % 500 == 0 {
+                // The client's thread catches up, so that its backlog of commands is not measured.
+                client.nodes().await;
+            }
+            if name == 5_000 {
+                before = resident_kib();
+            }
+        }
+    });
+    eprintln!("grown {}", resident_kib().saturating_sub(before));
+}
+
 async fn turn(client: &Client, cycle: u32, name: &str) {
     let lock = client.lock(name);
     match cycle % 20 {

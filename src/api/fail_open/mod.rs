@@ -1,0 +1,214 @@
+//! Efficiency locks, whose work goes on without the lock while no quorum can grant it.
+//!
+//! The engine publishes whether there is an outage (`engine/outages`). [`caller`] races an ordinary acquisition against
+//! that signal, and [`turns`] keeps the client's own callers apart on both paths.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use self::caller::Caller;
+use super::guard::Held;
+use super::jobs::fill::Miss;
+use super::lock::Lock;
+use crate::error::AcquireError;
+
+mod caller;
+mod turns;
+
+pub(crate) use turns::Turns;
+
+impl Lock {
+    /// Lets work go on **without the lock** while the lock's servers fail. Use it where the lock only saves duplicate
+    /// work, and never where a second worker does harm. See [`FailOpen`].
+    #[doc(alias("best_effort", "efficiency", "fallback"))]
+    pub fn fail_open(&self) -> FailOpen {
+        FailOpen { lock: self.clone() }
+    }
+}
+
+/// A lock whose work goes on without it during an outage. [`Lock::fail_open`] creates it, with that lock's settings.
+///
+/// While a quorum works, these calls lock, queue and hand over like those of [`Lock`], and the work receives
+/// `Some(held)`. An *outage* is a time in which no quorum can grant: nodes are down, refuse writes, have no vote, or stay
+/// silent for `node_timeout`. New and waiting calls then go on, and the work receives `None`. Locking resumes by itself.
+///
+/// - **Work without the lock can overlap any holder**, and has no fencing token.
+/// - The fail-open callers of one client and name still work one at a time, in order of arrival and within their
+///   [`wait`](Lock::wait). [`Lock::max_hold`] also limits how long one of them keeps the others waiting.
+/// - A lost lock neither cancels the work nor discards its result. A failed release does not fail the call, and delays
+///   it by at most `node_timeout`.
+/// - Runs without the lock are counted in `quorumlock_unlocked_runs_total`, and a warning names the cause each minute.
+///   A mistyped address is an outage that never ends, so watch for them.
+///
+/// Only the first calls of an outage wait for it to show. An error shows it at once, and a hang after a little more than
+/// `node_timeout`. That time doubles if the client was idle, or if the nodes answer but too late. A first connection gets
+/// 2 s. A client whose callers all wait for a holder notices a hang when it next reads that lock, after a few seconds.
+///
+/// # Examples
+///
+/// ```
+/// # #[cfg(feature = "test-util")] {
+/// # futures::executor::block_on(async {
+/// let cluster = quorumlock::testing::Cluster::new(3);
+/// let lock = cluster.client().lock("thumbnail:7").fail_open();
+/// assert!(lock.run(async |held| held.is_some()).await?);
+///
+/// cluster.node(0).kill();
+/// cluster.node(1).kill();
+/// assert!(lock.run(async |held| held.is_none()).await?);
+/// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "it does nothing until `run`, `try_run` or `fill_once` is called on it"]
+pub struct FailOpen {
+    lock: Lock,
+}
+
+impl FailOpen {
+    /// Waits for the lock or for an outage, runs `work` to its end, and returns its result.
+    ///
+    /// # Errors
+    /// The work has not started after any of these:
+    /// - [`AcquireError::Contended`]: another caller had the lock for the whole wait, or a caller of this client worked
+    ///   without it.
+    /// - [`AcquireError::Invalid`]: the lock is shared, a set or a semaphore, has [`Lock::at_least`], or has an invalid
+    ///   name or setting.
+    /// - [`AcquireError::Rejected`]: the nodes refuse this name, or have never accepted the client's password.
+    /// - [`AcquireError::Unavailable`] or [`AcquireError::TooSlow`]: the nodes work, but the client is overloaded, or
+    ///   this lock alone cannot be granted, as when its TTL is too short.
+    /// - [`AcquireError::Closed`] and [`AcquireError::Thread`], as for [`Lock::acquire`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work, releases the lock, and lets the next caller go on.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// # async fn render() -> Vec<u8> { vec![7] }
+    /// let image = client.lock("thumbnail:7").fail_open().run(async |_held| render().await).await?;
+    /// # assert_eq!(image, [7]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub fn run<T, F, W>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<T, AcquireError>> + use<T, F, W>
+    where
+        F: FnOnce(Option<Held>) -> W,
+        W: Future<Output = T>,
+    {
+        run_within(self.lock.clone(), self.lock.wait_limit(), work)
+    }
+
+    /// As [`FailOpen::run`], but returns `None` instead of waiting if another caller has the lock. During an outage,
+    /// only this client's own callers cause that.
+    ///
+    /// # Errors
+    /// As for [`FailOpen::run`], except [`AcquireError::Contended`].
+    ///
+    /// # Cancel safety
+    /// As for [`FailOpen::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let lock = client.lock("refresh");
+    /// assert_eq!(lock.fail_open().try_run(async |_held| 7).await?, Some(7));
+    /// let _guard = lock.acquire().await?;
+    /// assert_eq!(lock.fail_open().try_run(async |_held| 7).await?, None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub fn try_run<T, F, W>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<Option<T>, AcquireError>> + use<T, F, W>
+    where
+        F: FnOnce(Option<Held>) -> W,
+        W: Future<Output = T>,
+    {
+        let lock = self.lock.clone();
+        async move {
+            match run_within(lock, Duration::ZERO, work).await {
+                Err(AcquireError::Contended(_)) => Ok(None),
+                outcome => outcome.map(Some),
+            }
+        }
+    }
+
+    /// Returns a value from your cache, as [`Lock::fill_once`] does. During an outage, one caller of each client
+    /// computes a missing value, instead of one caller of all.
+    ///
+    /// The call ends in `await??`: the first `?` is for the lock, the second for the closures. If the cache fails along
+    /// with the lock's servers, let `look` treat its errors as a miss.
+    ///
+    /// # Errors
+    /// As for [`FailOpen::run`]. The limit `wait` applies to the whole call.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `fill` and releases the lock, so that another caller takes over.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let cache = std::sync::OnceLock::new();
+    /// let look = || async { std::io::Result::Ok(cache.get().copied()) };
+    /// let fill = async |_held| Ok(*cache.get_or_init(|| 6 * 7));
+    /// assert_eq!(client.lock("answer").fail_open().fill_once(look, fill).await??, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub fn fill_once<T, E, L, LW, F, FW>(
+        &self,
+        mut look: L,
+        fill: F,
+    ) -> impl Future<Output = Result<Result<T, E>, AcquireError>> + use<T, E, L, LW, F, FW>
+    where
+        L: FnMut() -> LW,
+        LW: Future<Output = Result<Option<T>, E>>,
+        F: FnOnce(Option<Held>) -> FW,
+        FW: Future<Output = Result<T, E>>,
+    {
+        let lock = self.lock.clone();
+        async move {
+            let resource = lock.single_without_minimum("fail_open")?;
+            let mut miss = match Miss::look(&lock, &resource, &mut look).await? {
+                ControlFlow::Break(found) => return Ok(found),
+                ControlFlow::Continue(miss) => miss,
+            };
+            let caller = Caller::new(&lock, &resource, miss.left())?;
+            let enter = |_| caller.enter(Duration::ZERO);
+            let guard = match miss.contend(&mut look, enter, || caller.outage()).await? {
+                ControlFlow::Break(found) => return Ok(found),
+                ControlFlow::Continue(guard) => guard,
+            };
+            let value = miss.fill(look, || fill(caller.begin(guard.as_ref()))).await;
+            caller.leave(guard).await;
+            Ok(value)
+        }
+    }
+}
+
+async fn run_within<W: Future>(
+    lock: Lock,
+    wait: Duration,
+    work: impl FnOnce(Option<Held>) -> W,
+) -> Result<W::Output, AcquireError> {
+    let resource = lock.single_without_minimum("fail_open")?;
+    let caller = Caller::new(&lock, &resource, wait)?;
+    let guard = caller.enter(wait).await?;
+    let output = work(caller.begin(guard.as_ref())).await;
+    caller.leave(guard).await;
+    Ok(output)
+}

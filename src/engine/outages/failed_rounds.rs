@@ -1,0 +1,113 @@
+//! Judges the quorum by the results of rounds, which show what a working connection hides: nodes that refuse writes, or
+//! that answer every request too late.
+
+use super::tick;
+use crate::clock::Instant;
+use crate::engine::common::CommonState;
+use crate::engine::entry::{PendingRound, Refusal};
+use crate::error::Vote;
+use crate::proto::{Cause, Fault, FaultKind};
+use crate::quorum::Shortfall;
+
+/// For how many node timeouts a failed round is evidence. That leaves the next try the time to begin and to time out.
+/// After it, a caller asks the nodes itself, since they may have recovered long ago.
+const VALID_FOR_TIMEOUTS: u32 = 3;
+
+/// What the rounds have shown since a quorum last answered one.
+#[derive(Default)]
+pub(super) enum FailedRounds {
+    #[default]
+    None,
+    /// A round has run into timeouts at this time. A lost packet causes that too, so a later round must confirm it.
+    Suspected(Instant),
+    Confirmed(Refusal, Instant),
+    Expired,
+}
+
+impl FailedRounds {
+    pub(super) fn note(
+        &mut self,
+        round: &PendingRound,
+        refusal: Option<&Refusal>,
+        common: &CommonState,
+        now: Instant,
+    ) {
+        // Attaching a ticket is an extension, which succeeds on a full node too.
+        if round.attaches() {
+            return;
+        }
+        let Some(refusal) = refusal.filter(|refusal| refusal.why() != Shortfall::Contended) else {
+            *self = FailedRounds::None;
+            return;
+        };
+        let timeout = common.config.node_timeout;
+        // Silence says nothing if this lock's timeout is shorter than that of the others, or if the process was paused.
+        let counts_silence = round.spec().terms.timing.node_timeout() >= timeout
+            && now <= round.expires().after(tick(common));
+        let (mut refusing, mut silent) = (0, 0);
+        for (node, vote) in refusal.votes().iter().enumerate() {
+            match vote {
+                _ if common.config.fencing && common.proposals.lag(node, now).is_some() => {
+                    refusing += 1
+                }
+                Vote::Failed(fault) if fault.is_silence() => {
+                    silent += usize::from(counts_silence && !fault.is_after_idle());
+                }
+                Vote::Failed(fault) if fault.known_cause() == Some(&Cause::TableLocked) => {
+                    silent += 1
+                }
+                Vote::Failed(fault) if concerns_all_names(node, fault, common) => refusing += 1,
+                _ => {}
+            }
+        }
+        let spare = common.quorum.spare();
+        match *self {
+            _ if refusing + silent <= spare => {}
+            FailedRounds::None if refusing <= spare => *self = FailedRounds::Suspected(now),
+            FailedRounds::Suspected(at) if refusing <= spare && round.started() < at => {}
+            _ => {
+                let until = now.after(timeout.saturating_mul(VALID_FOR_TIMEOUTS));
+                *self = FailedRounds::Confirmed(refusal.clone(), until);
+            }
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        if self.expires().is_some_and(|until| until <= now) {
+            *self = FailedRounds::Expired;
+        }
+    }
+
+    pub(super) fn expires(&self) -> Option<Instant> {
+        match self {
+            FailedRounds::Confirmed(_, until) => Some(*until),
+            _ => None,
+        }
+    }
+
+    /// The round that shows an outage, if there is one.
+    pub(super) fn cause(&self) -> Option<&Refusal> {
+        match self {
+            FailedRounds::Confirmed(refusal, _) => Some(refusal),
+            _ => None,
+        }
+    }
+
+    /// Whether rounds have shown an outage, and none has shown its end.
+    pub(super) fn is_unresolved(&self) -> bool {
+        matches!(self, FailedRounds::Confirmed(..) | FailedRounds::Expired)
+    }
+}
+
+/// Whether `node` would fail any lock like this. The fault of one name must not unlock the others.
+fn concerns_all_names(node: usize, fault: &Fault, common: &CommonState) -> bool {
+    match fault.kind() {
+        _ if common.nodes.rejecting().contains(node) => true,
+        // The key has the wrong type, for example, or an ACL forbids it.
+        _ if common.nodes.rejects_permanently(node, fault) => false,
+        FaultKind::Register | FaultKind::Overloaded => false,
+        // Only Redis keeps shared settings. The other stores have these faults for a single row or key.
+        FaultKind::Busy | FaultKind::ServerError => common.config.shared.is_some(),
+        _ => true,
+    }
+}

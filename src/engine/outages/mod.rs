@@ -1,0 +1,162 @@
+//! Decides whether the client is in an *outage*, a time in which no quorum can grant, and publishes that for the calls
+//! that fail open. No decision of the engine depends on it, and a client without such calls runs none of this.
+//!
+//! There are two kinds of evidence, and either one suffices:
+//!
+//! | module | the outage begins when | and ends when |
+//! |---|---|---|
+//! | [`absences`] | too many nodes are down, silent or without a vote | enough of them are back |
+//! | [`failed_rounds`] | connected nodes refuse writes, or keep answering too late | a quorum answers a round, or the evidence is old |
+//!
+//! Only a write shows that the second kind is over. So a caller that goes on without its lock leaves a try behind,
+//! which nobody waits for. A client makes one such try in each `node_timeout` at most, and none while it has no callers.
+//! With the defaults, 1,000 clients thus send a failing node up to 2,000 rounds a second, over the connections that they
+//! have, and never more than their calls would cost a healthy one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::absences::Absences;
+use self::failed_rounds::FailedRounds;
+use super::common::CommonState;
+use super::entry::{PendingRound, Refusal};
+use super::log_event::LogEvent;
+use super::meters::Meter;
+use crate::clock::Instant;
+
+mod absences;
+mod failed_rounds;
+mod signal;
+
+pub(crate) use signal::{Health, HealthSignal};
+
+/// The interval between the warnings of one outage.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// The shortest interval between the warnings of two outages, so that nodes that flap cannot flood the log.
+const WARN_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) struct Outages {
+    signal: Arc<HealthSignal>,
+    absences: Absences,
+    rounds: FailedRounds,
+    /// The nodes' faults when the latest outage began.
+    cause: String,
+    next_try: Instant,
+    warned_at: Option<Instant>,
+    /// Whether a warning has been logged since the last recovery.
+    has_warned: bool,
+    /// The runs without a lock since the last recovery that was logged.
+    runs: u64,
+}
+
+impl Outages {
+    pub(super) fn new(signal: Arc<HealthSignal>, common: &CommonState, now: Instant) -> Box<Self> {
+        Box::new(Outages {
+            signal,
+            absences: Absences::new(common, now),
+            rounds: FailedRounds::default(),
+            cause: String::new(),
+            next_try: now,
+            warned_at: None,
+            has_warned: false,
+            runs: 0,
+        })
+    }
+
+    /// Publishes the verdict. This is the end of a step, so every reply that has arrived has been read.
+    pub(super) fn publish(&mut self, common: &mut CommonState, now: Instant) {
+        self.rounds.expire(now);
+        let was_outage = self.signal.get() == Health::Outage;
+        let health = match self.absences.judge(common, now) {
+            // The callers get `Rejected`, since only a change of the settings helps.
+            _ if common.nodes.is_rejected() => Health::Available,
+            _ if self.rounds.cause().is_some() => Health::Outage,
+            // An attempt to reconnect does not end an outage, or callers would wait for each one.
+            Health::Unknown if was_outage => Health::Outage,
+            health => health,
+        };
+        if health == Health::Outage && !was_outage {
+            self.update_cause(common, now);
+        }
+        self.signal.set(health);
+        let has_recovered = health == Health::Available
+            && !self.rounds.is_unresolved()
+            && !common.nodes.is_rejected();
+        if has_recovered && std::mem::take(&mut self.has_warned) {
+            let runs = std::mem::take(&mut self.runs);
+            common.outbox.log(LogEvent::LockingResumed { runs });
+        }
+    }
+
+    /// Keeps the earlier cause if the outage has just ended.
+    fn update_cause(&mut self, common: &mut CommonState, now: Instant) {
+        if let Some(refusal) = self.rounds.cause() {
+            self.cause = refusal.describe_faults(common);
+        } else if !common.quorum.reached_by(absences::present(common, now)) {
+            self.cause = Refusal::no_quorum(&mut common.nodes, now).describe_faults(common);
+        }
+    }
+
+    /// Counts and logs a run without a lock. Returns whether its try is to be made.
+    pub(super) fn on_unlocked_run(&mut self, common: &mut CommonState, now: Instant) -> bool {
+        common.outbox.count(Meter::UnlockedRun);
+        self.runs += 1;
+        let interval = if self.has_warned {
+            WARN_EVERY
+        } else {
+            WARN_AGAIN_AFTER
+        };
+        if self.warned_at.is_none_or(|at| now.since(at) >= interval) {
+            (self.warned_at, self.has_warned) = (Some(now), true);
+            self.update_cause(common, now);
+            let (cause, runs) = (self.cause.clone(), self.runs);
+            common.outbox.log(LogEvent::Unlocked { cause, runs });
+        }
+        let is_due = now >= self.next_try;
+        if is_due {
+            self.next_try = now.after(common.config.node_timeout);
+        }
+        is_due
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        let times = [self.absences.next_tick(), self.rounds.expires()];
+        times.into_iter().flatten().min()
+    }
+}
+
+impl Drop for Outages {
+    /// Sends the waiting callers back to the engine, where they learn that it has ended.
+    fn drop(&mut self) {
+        self.signal.set(Health::Available);
+    }
+}
+
+impl CommonState {
+    /// Runs `step`, unless the client has made no call that fails open.
+    pub(super) fn with_outages<R>(
+        &mut self,
+        step: impl FnOnce(&mut Outages, &mut CommonState) -> R,
+    ) -> Option<R> {
+        let mut outages = self.outages.take()?;
+        let result = step(&mut outages, self);
+        self.outages = Some(outages);
+        Some(result)
+    }
+
+    /// Takes a decided round as evidence. A round without a `refusal` was granted.
+    pub(super) fn note_round(
+        &mut self,
+        round: &PendingRound,
+        refusal: Option<&Refusal>,
+        now: Instant,
+    ) {
+        self.with_outages(|outages, common| outages.rounds.note(round, refusal, common, now));
+    }
+}
+
+/// The resolution at which silence is timed. A timer that fires later than this shows that the process was paused.
+fn tick(common: &CommonState) -> Duration {
+    common.config.node_timeout / 8
+}

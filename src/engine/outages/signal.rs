@@ -1,0 +1,51 @@
+//! The verdict on the quorum, which the engine writes and callers read.
+
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+
+use tokio::sync::Notify;
+
+use crate::engine::wake::waking;
+
+/// Whether a quorum can grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Available,
+    /// The quorum depends on nodes that still have time to connect or to answer.
+    Unknown,
+    Outage,
+}
+
+/// Begins as [`Health::Available`]. Reading it takes no lock.
+#[derive(Default)]
+pub(crate) struct HealthSignal {
+    health: AtomicU8,
+    changed: Notify,
+}
+
+impl HealthSignal {
+    pub(crate) fn get(&self) -> Health {
+        match self.health.load(SeqCst) {
+            value if value == Health::Outage as u8 => Health::Outage,
+            value if value == Health::Unknown as u8 => Health::Unknown,
+            _ => Health::Available,
+        }
+    }
+
+    pub(super) fn set(&self, health: Health) {
+        if self.get() != health {
+            self.health.store(health as u8, SeqCst);
+            waking(|| self.changed.notify_waiters());
+        }
+    }
+
+    /// Completes when the verdict is `wanted`, which may be at once.
+    pub(crate) async fn until(&self, wanted: Health) {
+        while self.get() != wanted {
+            // This future sees every change after its creation, so the second look closes the gap.
+            let changed = self.changed.notified();
+            if self.get() != wanted {
+                changed.await;
+            }
+        }
+    }
+}
