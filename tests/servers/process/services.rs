@@ -146,7 +146,7 @@ fn axum_example_reports_readiness_and_steps_down_on_sigterm() {
     let (mut first, _) = start_axum(&nodes);
     first.says("sends the digest");
     let (mut second, address) = start_axum(&nodes);
-    let readiness = || answer(request(&address, "GET /ready")).0;
+    let readiness = || answer(request(&address, "GET /health/locks")).0;
     assert!(eventually(PATIENCE, || readiness() == 200));
 
     nodes.iter().take(2).for_each(support::Server::pause);
@@ -201,6 +201,7 @@ fn axum_example_maps_lock_outcomes_to_http_statuses() {
     assert!(status == 503 && text.contains("retry-after: 5"), "{text}");
     assert!(!text.contains("127.0.0.1"), "{text}");
     service.says("timed out");
+    assert_eq!(answer(request(address, "GET /previews/march")).0, 200);
     // The service leads, and cannot release that lock. Its shutdown succeeds all the same.
     service.end();
     nodes.iter().for_each(support::Server::resume);

@@ -3,8 +3,9 @@
 //! | file | what it shows |
 //! |---|---|
 //! | `settings.rs` | the lock settings inside the service's own config file |
-//! | `main.rs` | a readiness route, and graceful shutdown |
-//! | `reports.rs` | a lock around work that outlives a cancelled request, and the status for each error |
+//! | `main.rs` | a route for monitoring, and graceful shutdown |
+//! | `previews.rs` | a lock that fails open, because it only saves work |
+//! | `reports.rs` | a lock that fails closed, around work that outlives a cancelled request, and the status for each error |
 //! | `scheduler.rs` | an election that steps down on SIGTERM, and its test on tokio's paused clock |
 //!
 //! ```text
@@ -12,10 +13,12 @@
 //! cd examples/services
 //! cargo run --bin axum
 //! SERVICE_LISTEN=127.0.0.1:8081 cargo run --bin axum    # leads when the first one is stopped
-//! curl -i http://127.0.0.1:8080/ready
+//! curl -i http://127.0.0.1:8080/health/locks
+//! curl -i http://127.0.0.1:8080/previews/march    # also after `scripts/cluster kill 1 2 3`
 //! curl -i -X POST 'http://127.0.0.1:8080/reports/march?ms=5000'    # twice, in two terminals
 //! ```
 
+mod previews;
 mod reports;
 mod scheduler;
 mod settings;
@@ -40,7 +43,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::with_config(settings.locks)?;
     let reports = Reports::new(client.clone());
     let routes = Router::new()
-        .route("/ready", get(ready))
+        .route("/health/locks", get(lock_health))
+        .route("/previews/{name}", get(previews::show))
         .with_state(client.clone())
         .route("/reports/{name}", post(reports::write))
         .with_state(reports.clone());
@@ -74,8 +78,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The readiness probe. The error contains node addresses, so it is logged instead of being sent to the HTTP client.
-async fn ready(State(client): State<Client>) -> StatusCode {
+/// Whether locks can be taken. A service that only fails closed can use this as its readiness probe. This one must not,
+/// since a load balancer would then stop its previews during an outage.
+///
+/// The error contains node addresses, so it is logged instead of being sent to the HTTP client.
+async fn lock_health(State(client): State<Client>) -> StatusCode {
     match client.ready().await {
         Ok(()) => StatusCode::OK,
         Err(error) => {

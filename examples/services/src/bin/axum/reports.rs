@@ -93,7 +93,7 @@ impl fmt::Display for StoreError {
 
 impl Error for StoreError {}
 
-/// The reason why no report was written. It converts into an HTTP status.
+/// The reason why a request was not served. It converts into an HTTP status.
 pub enum Refusal {
     Lock(RunError),
     Store(StoreError),
@@ -123,7 +123,7 @@ impl IntoResponse for Refusal {
         match self {
             // The nodes are healthy, and another request holds the lock.
             Refusal::Lock(error) if error.is_contended() => {
-                let text = "this report is being written by another request\n";
+                let text = "another request is working on this\n";
                 (StatusCode::CONFLICT, [(RETRY_AFTER, "1")], text).into_response()
             }
             // Whether the lock is held is unknown: the cause is with the nodes or the network.

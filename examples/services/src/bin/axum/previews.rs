@@ -1,0 +1,28 @@
+//! A handler whose lock only saves work: it keeps two requests from rendering one preview at the same time.
+//!
+//! A second rendering does no harm, so the lock fails open, and previews are served while the nodes are down. A report
+//! must have one writer, so `reports.rs` fails closed and answers 503 then.
+
+use std::time::Duration;
+
+use axum::extract::{Path, State};
+use quorumlock::{Client, RunError};
+
+use crate::reports::Refusal;
+
+pub async fn show(
+    State(client): State<Client>,
+    Path(name): Path<String>,
+) -> Result<String, Refusal> {
+    let lock = client
+        .lock(format!("preview/{name}"))
+        .wait(Duration::from_secs(5));
+    let preview = lock.fail_open().run(|_held| render(&name)).await;
+    Ok(preview.map_err(RunError::from)?)
+}
+
+/// Stands for work that stores its result, and is cheap if that is there already.
+async fn render(name: &str) -> String {
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    format!("preview of {name}\n")
+}
