@@ -67,14 +67,6 @@ impl Out {
     pub(crate) fn warner(self) -> impl Fn(&ConfigError) {
         move |warning| self.report("warning", warning)
     }
-
-    /// Starts printing the library's log to standard error, unless the output is JSON.
-    pub(crate) fn log(self) {
-        if !self.json {
-            let subscriber = tracing_subscriber::fmt().with_writer(|| Lines);
-            subscriber.with_ansi(false).with_target(false).init();
-        }
-    }
 }
 
 /// Prints `text` to standard output as it is.
@@ -104,7 +96,7 @@ const QUEUE: usize = 64;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A writer for the log, which queues each line as a message.
-struct Lines;
+pub(crate) struct Lines;
 
 impl Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

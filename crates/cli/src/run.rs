@@ -12,6 +12,7 @@ mod countdown;
 mod descendants;
 mod finish;
 mod job;
+mod log;
 mod plan;
 mod schedule;
 mod signals;
@@ -44,9 +45,7 @@ use super::runtime;
 pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> {
     let plan = Plan::of(common, args, out)?;
     out::queue_panics();
-    if args.verbose {
-        out.log();
-    }
+    log::start(args, out);
     let runtime = runtime()?;
     let end = runtime.block_on(async {
         let signals = Signals::waiting()?;

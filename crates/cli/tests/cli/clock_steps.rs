@@ -37,6 +37,7 @@ fn job_survives_a_step_within_its_lease() {
         let done = run.finish();
         assert!(!has_ended && !site.exists("told"), "{step} s: {done:?}");
         assert_eq!(done.code(), 0, "{step} s: {done:?}");
+        assert!(!done.err.contains("drift"), "{step} s: {done:?}");
     }
 }
 

@@ -1,6 +1,10 @@
-//! The output and the exit statuses of `check --drift`. The library's tests have the clocks that drift.
+//! The output and the exit statuses of `check --drift`, and the warning of `run`.
+
+use std::fs::{self, File};
 
 use crate::common::*;
+use support::helpers::*;
+use support::*;
 
 #[test]
 fn drift_check_prints_rates_as_json() {
@@ -27,4 +31,46 @@ fn drift_check_fails_with_its_nodes() {
     for wrong in ["10ms", "--restart"] {
         assert_eq!(site.run(&["check", "--drift", wrong]).code(), 64);
     }
+}
+
+#[test]
+fn run_warns_once_of_fast_clocks() {
+    let sites = [80_000, 10_000, -80_000].map(|millionths| {
+        let site = Site {
+            cluster: Cluster::with(3, |_, server| running_fast(server, millionths)),
+            dir: tempfile::tempdir().expect("a directory"),
+            ttl: TTL,
+        };
+        // A large factor needs less precision, and so shortens the measurement.
+        let text = format!("nodes = {:?}\ndrift.factor = 0.05", site.cluster.urls());
+        fs::write(site.path("quorumlock.toml"), text).expect("a file");
+        site
+    });
+    let [fast, covered, slow] = &sites;
+    let cases = [
+        (fast, "exclusive", 1),
+        (fast, "json", 1),
+        (fast, "quiet", 0),
+        (covered, "exclusive", 0),
+        (slow, "exclusive", 0),
+    ];
+    let mut runs = cases.map(|(site, flag, _)| {
+        let mut command = site.command(&["run", &format!("--{flag}"), flag, "sleep", "600"]);
+        command.stderr(File::create(site.path(flag)).expect("a file"));
+        Running::start(command)
+    });
+    let warnings = |site: &Site, flag| site.read(flag).matches("check --drift").count();
+    for (site, flag, expected) in cases {
+        assert!(
+            eventually(LIMIT, || warnings(site, flag) >= expected),
+            "{flag}"
+        );
+    }
+    // The measurements of the other nodes and runs may end a little later.
+    std::thread::sleep(3_000 * MS);
+    for (site, flag, expected) in cases {
+        assert_eq!(warnings(site, flag), expected, "{}", site.read(flag));
+    }
+    assert!(fast.read("json").contains(r#""event":"warning""#));
+    assert!(!runs.iter_mut().any(Running::has_ended));
 }
