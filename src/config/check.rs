@@ -31,7 +31,7 @@ impl Config {
         let drift = given.check()?;
         let single_store = nodes.iter().any(NodeAddress::is_store);
         let (restart_guard, restart_delay) = given.restart(&nodes, single_store, drift)?;
-        given.check_plain_keys(&nodes)?;
+        given.check_plain_keys(&nodes, &self.nodes_origin)?;
         super::client_name::check(&given.client_name)
             .map_err(|error| given.attribute("client_name", error))?;
         let mut settings = Settings {
@@ -153,13 +153,13 @@ impl Values {
         }
         let retry = self.retry();
         if retry.delay > retry.max_delay {
-            let problem = "retry.delay is longer than retry.max_delay";
+            let problem = "is longer than the longest delay";
             return wrong("retry.delay retry.max_delay", problem, "change one of them");
         }
         if self.fencing && self.cohort_max_handoffs > MAX_HANDOFFS {
             let problem = "is more than 126, the most that fencing has tokens for";
             let remedy = "lower it, or set fencing to false";
-            return wrong("cohort.max_handoffs", problem, remedy);
+            return wrong("cohort.max_handoffs fencing", problem, remedy);
         }
         match Drift::new(self.drift_factor, self.drift_margin) {
             // With a factor of 1, the drift allowance would consume the whole TTL.
@@ -200,7 +200,7 @@ impl Values {
     }
 
     /// Checks that the nodes support `plain_keys`, which stores each lock under its bare name (P39).
-    fn check_plain_keys(&self, nodes: &[NodeAddress]) -> Result<(), ConfigError> {
+    fn check_plain_keys(&self, nodes: &[NodeAddress], origin: &Origin) -> Result<(), ConfigError> {
         let (problem, remedy) = if !self.plain_keys {
             return Ok(());
         } else if nodes.iter().any(NodeAddress::is_store) {
@@ -215,7 +215,10 @@ impl Values {
         } else {
             return Ok(());
         };
-        Err(self.attribute("plain_keys", ConfigError::new(problem, remedy)))
+        let node = nodes.iter().find(|node| node.is_store() || node.is_slot());
+        let error =
+            ConfigError::new(problem, remedy).given(node.map(|node| (NODES, &*node.name, origin)));
+        Err(self.attribute("plain_keys", error))
     }
 
     /// Returns the effective restart guard, and how long a restarted node is excluded from quorums (P10).
@@ -247,28 +250,33 @@ impl Values {
         }
         let problem = format!(
             "is too short: a node that restarted without its data could grant a lock that is still \
-             held, until {} have passed (max_ttl {}, drift.factor {}, 1s)",
-            show(least),
-            show(max_ttl),
-            self.drift_factor
+             held, until {} have passed",
+            show(least)
         );
         let remedy = "raise it, lower max_ttl on every client of these nodes, or set restart_guard \
                       to \"off\"";
-        Err(self.attribute("restart_delay", ConfigError::new(problem, remedy)))
+        Err(self.attribute(
+            "restart_delay max_ttl drift.factor",
+            ConfigError::new(problem, remedy),
+        ))
     }
 
     /// Attributes an error to one of the space-separated settings in `names`: the first that the user set, or the first
-    /// in the list if all have their defaults.
+    /// in the list if all have their defaults. The message also gives the values and origins of the others.
     pub(super) fn attribute(&self, names: &str, error: ConfigError) -> ConfigError {
         let rows = self.rows();
-        let mut rows = names
+        let rows = names
             .split(' ')
             .filter_map(|name| rows.iter().find(|row| row.name == name));
         let first = rows.clone().next();
-        match rows.find(|row| row.origin != Origin::Default).or(first) {
-            Some(row) => error.of(&row.name, &row.value, &row.origin),
-            None => error,
-        }
+        let first_set = rows.clone().find(|row| row.origin != Origin::Default);
+        let Some(blamed) = first_set.or(first) else {
+            return error;
+        };
+        let others = rows.filter(|row| row.name != blamed.name);
+        error
+            .of(&blamed.name, &blamed.value, &blamed.origin)
+            .given(others.map(|row| (&*row.name, &*row.value, &row.origin)))
     }
 }
 

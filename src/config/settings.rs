@@ -106,31 +106,29 @@ impl Settings {
     pub(crate) fn timing(&self, own: Option<Duration>) -> Result<Timing, ConfigError> {
         let ttl = own.unwrap_or(self.ttl);
         let in_range = Range::Stored.check(ttl);
-        in_range.map_err(|error| self.attribute(own, "ttl", error))?;
+        in_range.map_err(|error| self.given.of_lock(own).attribute("ttl", error))?;
         let allowance = self.drift.allowance(ttl);
         let validity = ttl.saturating_sub(allowance);
         let derived = || self.derived_node_timeout(ttl, validity);
         let node_timeout = self.given.node_timeout.unwrap_or_else(derived);
         let timing = Timing::new(ttl, self.drift, node_timeout, self.given.min_validity);
-        let too_long = |name| {
-            let (ttl, validity) = (show(ttl), show(validity));
-            let problem =
-                format!("a ttl of {ttl} gives a validity of {validity}, and this must be less");
-            (name, problem, "lower it, or raise ttl")
+        let too_long = |names| {
+            let problem = format!("must be less than the validity of {}", show(validity));
+            (names, problem, "lower it, or raise ttl")
         };
         let (names, problem, remedy) = match timing {
             Ok(timing) => return Ok(timing),
-            Err(TimingError::NodeTimeout { .. }) => too_long("node_timeout"),
-            Err(TimingError::MinValidity { .. }) => too_long("min_validity"),
+            Err(TimingError::NodeTimeout { .. }) => too_long("node_timeout ttl"),
+            Err(TimingError::MinValidity { .. }) => too_long("min_validity ttl"),
             Err(TimingError::Ttl | TimingError::NoValidity { .. }) => {
                 let (ttl, allowance) = (show(ttl), show(allowance));
                 let problem =
                     format!("leaves no validity: drift takes {allowance} of a ttl of {ttl}");
                 let remedy = "raise ttl, or lower drift.factor or drift.margin";
-                ("ttl drift.margin drift.factor", problem, remedy)
+                ("ttl", problem, remedy)
             }
         };
-        Err(self.attribute(own, names, ConfigError::new(problem, remedy)))
+        Err(self.validity_conflict(own, names, ConfigError::new(problem, remedy)))
     }
 
     /// [`Settings::terms_within`] the client's own limit.
@@ -163,7 +161,7 @@ impl Settings {
         match self.exact_terms(Some(limit), auto_extend) {
             // `extend_every` was chosen for the longer TTL, and may leave no time to retry.
             Ok((timing, Some(every))) => Ok((timing, Some(every.min(limit / 3)))),
-            _ => Err(self.attribute(own, "ttl", self.too_long())),
+            _ => Err(self.given.of_lock(own).attribute("ttl", self.too_long())),
         }
     }
 
@@ -216,7 +214,7 @@ impl Settings {
             Some(_) => "node_timeout ttl",
             None => "extend_every node_timeout ttl",
         };
-        Err(self.attribute(own, names, error))
+        Err(self.validity_conflict(own, names, error))
     }
 
     /// The default `node_timeout`: a twentieth of the TTL, clamped to between 50 ms and 500 ms. If that is at least
@@ -240,13 +238,21 @@ impl Settings {
         }
     }
 
-    /// Like [`Values::attribute`], but an error about the TTL refers to the lock's `own` TTL if it has one. That TTL
-    /// always comes from code.
-    fn attribute(&self, own: Option<Duration>, names: &str, error: ConfigError) -> ConfigError {
-        match own.filter(|_| names.starts_with("ttl")) {
-            Some(ttl) => error.of("ttl", &ttl.show(), &Origin::Code),
-            None => self.given.attribute(names, error),
-        }
+    /// Like [`Values::attribute`], for settings that do not fit a lock's validity. It adds the settings by which the
+    /// user has changed that validity: the drift allowance, and `max_ttl` if it caps the default TTL.
+    fn validity_conflict(
+        &self,
+        own: Option<Duration>,
+        names: &str,
+        error: ConfigError,
+    ) -> ConfigError {
+        let is_capped = own.is_none() && self.given.ttl() < self.given.ttl;
+        let causes = ["drift.margin", "drift.factor"]
+            .into_iter()
+            .filter(|name| self.given.origin(name) != Origin::Default)
+            .chain(is_capped.then_some("max_ttl"));
+        let names = causes.fold(names.to_owned(), |names, name| format!("{names} {name}"));
+        self.given.of_lock(own).attribute(&names, error)
     }
 
     /// The effective values for display, including derived ones.

@@ -94,6 +94,14 @@ macro_rules! settings {
 }
 
 impl Values {
+    /// These values with the TTL of one lock: its `own`, which always comes from code, or else the client's.
+    pub(super) fn of_lock(&self, own: Option<Duration>) -> Values {
+        let mut values = self.clone();
+        values.ttl = own.unwrap_or_else(|| self.ttl());
+        values.origins.extend(own.map(|_| ("ttl", Origin::Code)));
+        values
+    }
+
     /// The origin of the setting with this name.
     pub(super) fn origin(&self, name: &str) -> Origin {
         self.origins.get(name).cloned().unwrap_or_default()

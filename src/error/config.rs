@@ -83,6 +83,22 @@ impl ConfigError {
         self
     }
 
+    /// Adds the other settings of a conflict to the problem, each as its name, value and origin. Values are filtered as
+    /// in [`ConfigError::of`], and a setting without a value is left out.
+    pub(crate) fn given<'a>(
+        mut self,
+        others: impl IntoIterator<Item = (&'a str, &'a str, &'a Origin)>,
+    ) -> Self {
+        let mut link = ", given";
+        for (name, value, origin) in others {
+            if let Some(value) = printable(value).filter(|value| !value.is_empty()) {
+                self.0.problem += &format!("{link} {name} = {value} ({origin})");
+                link = " and";
+            }
+        }
+        self
+    }
+
     /// The setting by its full name, as in `retry.max_delay` or `nodes[2]`.
     #[must_use]
     pub fn setting(&self) -> &str {

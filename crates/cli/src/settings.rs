@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorumlock::{Config, ConfigError};
+use quorumlock::{Config, ConfigError, Origin};
 
 use super::args::{Common, Override};
 use super::exit::{self, Failure};
@@ -188,4 +188,16 @@ pub(crate) fn effective(config: &Config, name: &str) -> Result<Duration, Failure
     let text = row.map_or("", |row| row.value().trim_matches('"'));
     Config::parse_duration(text)
         .map_err(|error| Failure::new(exit::USAGE, format!("{name}: {error}")))
+}
+
+/// Those of the settings `names` that are not at their defaults, each with its value and origin, for a message about a
+/// conflict. The first is always included.
+pub(crate) fn cite(config: &Config, names: &[&str]) -> Result<String, Failure> {
+    let rows = config.effective()?;
+    let cited = names.iter().enumerate().filter_map(|(index, name)| {
+        let row = rows.iter().find(|row| row.name() == *name)?;
+        let (value, origin) = (row.value().trim_matches('"'), row.origin());
+        (index == 0 || *origin != Origin::Default).then(|| format!("{name} = {value} ({origin})"))
+    });
+    Ok(cited.collect::<Vec<_>>().join(" and "))
 }

@@ -12,7 +12,7 @@ use super::super::exit::{self, Failure};
 use super::super::grace::Grace;
 use super::super::holder::program_name;
 use super::super::out::Out;
-use super::super::settings::{effective, find};
+use super::super::settings::{cite, effective, find};
 use super::job::Call;
 
 /// The longest wait for restarted nodes to count towards a quorum again. By default that takes 62 s.
@@ -20,6 +20,16 @@ pub(super) const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
 
 /// The longest wait of a single try for its first connections.
 const MAX_CONNECT_WAIT: Duration = Duration::from_secs(30);
+
+/// The settings that determine how much time a lease has for the grace.
+const NOTICE_SETTINGS: [&str; 6] = [
+    "ttl",
+    "max_ttl",
+    "extend_every",
+    "node_timeout",
+    "drift.factor",
+    "drift.margin",
+];
 
 /// The validated inputs of a run.
 pub(super) struct Plan<'a> {
@@ -73,9 +83,10 @@ impl<'a> Plan<'a> {
             let whole = |span: Duration| Duration::from_millis(span.as_millis() as u64);
             let text = format!(
                 "--grace = {grace:?}: does not fit: a failed extension shows {:?} before the lock ends, \
-                 and KILL needs {:?} of that; lower --grace, or raise ttl (above max_ttl with --long-leases)",
+                 and KILL needs {:?} of that, given {}; lower --grace, or raise ttl (above max_ttl with --long-leases)",
                 whole(notice),
-                whole(kill_margin)
+                whole(kill_margin),
+                cite(&config, &NOTICE_SETTINGS)?
             );
             return Err(Failure::new(exit::USAGE, text));
         }
@@ -85,10 +96,12 @@ impl<'a> Plan<'a> {
             let text = format!("--at-least = {minimum:?}: {}; {remedy}", error.problem());
             return Err(Failure::new(exit::USAGE, text));
         }
-        if let Some(most) = max_hold.filter(|most| *most <= grace + kill_margin) {
+        if max_hold.is_some_and(|most| most <= grace + kill_margin) {
+            let origin = args.grace.map_or(" (default)", |_| "");
             let text = format!(
-                "max_hold = {most:?}: leaves a command no time, since it is told to end {:?} before that; \
-                 raise max_hold, or lower --grace",
+                "{}: leaves a command no time, since it is told to end {:?} before that, \
+                 given --grace = {grace:?}{origin}; raise max_hold, or lower --grace",
+                cite(&config, &["max_hold"])?,
                 grace + kill_margin
             );
             return Err(Failure::new(exit::USAGE, text));

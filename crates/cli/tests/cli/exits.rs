@@ -157,6 +157,7 @@ fn usage_errors_exit_64_before_any_request() {
         assert!(text.contains("ttl = \"5\" (argument --ttl): "), "{text}");
         let text = run(&["--grace", "2s"]);
         assert!(text.contains("--grace = 2s: does not fit"), "{text}");
+        assert!(text.contains("given ttl = 2s (quorumlock.toml"), "{text}");
         let text = run(&["--at-least", "11s"]);
         assert!(
             text.contains("--at-least = 11s: is longer than max_ttl")

@@ -168,7 +168,10 @@ fn reaching_max_hold_is_reported_as_the_cause() {
     assert!(!done.err.contains("no quorum"), "{done:?}");
     let done = max_hold("500ms", &args);
     assert_eq!(done.code(), 64, "{done:?}");
-    assert!(done.err.contains("max_hold = 500ms"), "{done:?}");
+    assert!(
+        done.err.contains("max_hold = 500ms (environment"),
+        "{done:?}"
+    );
 }
 
 /// `timeout` runs its program in a separate process group. That program must die when the lock is lost, and when the

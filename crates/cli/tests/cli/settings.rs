@@ -322,3 +322,35 @@ fn settings_are_validated_with_the_overrides_of_run() {
         assert!(!done.err.contains("auto_extend to false"), "{done:?}");
     }
 }
+
+#[test]
+fn conflict_names_both_values_and_their_origins() {
+    let site = Site::start(1);
+    let nodes = format!(
+        "nodes = {:?}\nrestart_guard = 'strict'",
+        site.cluster.urls()
+    );
+    // One setting is in the file, and the other in the environment.
+    for (line, name, value) in [
+        (r#"retry.delay = "20ms""#, "retry.max_delay", r#""10ms""#),
+        (r#"node_timeout = "3s""#, "ttl", r#""2s""#),
+        (r#"node_timeout = "3s""#, "max_ttl", r#""2s""#),
+        (r#"min_validity = "6s""#, "drift.factor", "0.5"),
+        (r#"ttl = "2s""#, "drift.margin", r#""3s""#),
+        (r#"extend_every = "6s""#, "node_timeout", r#""5s""#),
+        (r#"restart_delay = "20s""#, "max_ttl", r#""30s""#),
+        ("cohort.max_handoffs = 200", "fencing", "true"),
+    ] {
+        std::fs::write(site.path("quorumlock.toml"), format!("{nodes}\n{line}")).expect("a file");
+        let variable = format!("QUORUMLOCK_{}", name.replace('.', "_").to_uppercase());
+        let mut command = site.command(&["config"]);
+        command.env(&variable, value);
+        let done = Running::start(command).finish();
+        for expected in [
+            format!("{line} (quorumlock.toml"),
+            format!("{name} = {value} (environment variable {variable})"),
+        ] {
+            assert_eq!(done.err.matches(&expected).count(), 1, "{done:?}");
+        }
+    }
+}
