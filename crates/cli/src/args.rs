@@ -15,6 +15,12 @@ use super::help;
 /// Lists the global options after those of a subcommand. By default clap interleaves them.
 const LAST: usize = 100;
 
+// The groups of the options of `run`. `-h` shows each option's first paragraph, which must fit one line of 80 columns.
+const LOCK: &str = "The lock";
+const WAITING: &str = "Waiting";
+const COMMAND: &str = "The command";
+const SCHEDULED: &str = "Scheduled jobs";
+
 /// Runs commands under a distributed lock, and shows who holds it. Locks live on Redis or Valkey
 /// nodes, in PostgreSQL, etcd or ZooKeeper.
 #[derive(Parser)]
@@ -59,11 +65,14 @@ pub(crate) struct Common {
     /// The configuration file
     #[arg(long, global = true, display_order = LAST, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Read only this table of the file, such as locks in a service's own settings
+    /// Read only this table of the file
+    ///
+    /// For example, the table locks in a service's own settings.
     #[arg(long, global = true, display_order = LAST, value_name = "TABLE")]
     pub(crate) section: Option<String>,
-    /// A node's URL, instead of the configured ones. Repeat it for each node. Passwords are refused,
-    /// since other users can read the command line
+    /// A node's URL, instead of the configured ones
+    ///
+    /// Repeat it for each node. Passwords are refused, since other users can read the command line.
     #[arg(long, global = true, display_order = LAST, value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// Print JSON
@@ -191,104 +200,103 @@ pub(crate) enum Action {
 ///
 /// The command gets its arguments as they are, without a shell in between, unless -c is given.
 #[derive(Args)]
-#[command(after_long_help = help::text(help::RUN))]
+#[command(after_help = help::text(help::RUN_SUMMARY), after_long_help = help::text(help::RUN))]
 #[command(group = ArgGroup::new("job").conflicts_with_all(["permits", "shared", "at_least"]))]
 pub(crate) struct Run {
-    /// How long the lock lasts unless it is extended [default: 10s, or as configured]
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) ttl: Option<String>,
-    /// How long to wait for the lock: a duration, or "forever" [default: 30s, or as configured; 0s
-    /// with --if-held skip and with --at-least, unless --attempts is given]
-    #[arg(long, value_name = "DURATION")]
-    wait: Option<String>,
-    /// How often to try for the lock within the wait: a number, or "unlimited" [default: retry.attempts as
-    /// configured; unlimited for a scheduled job]
-    #[arg(long, value_name = "NUMBER", conflicts_with = "nonblock")]
-    pub(crate) attempts: Option<String>,
-    /// Do not wait for the lock, as with flock: the same as --wait 0s
-    #[arg(long, short, alias = "nonblocking", alias = "nb", conflicts_with_all = ["wait", "timeout"])]
-    nonblock: bool,
-    /// Like --wait, but a number without a unit means seconds, as with flock
-    #[arg(long, short = 'w', value_name = "SECONDS", conflicts_with = "wait")]
-    timeout: Option<String>,
-    /// Take the lock as a reader, together with other users of --shared (Redis and Valkey only)
-    #[arg(long, short)]
-    pub(crate) shared: bool,
-    /// Take the lock exclusively, which is the default, as with flock
-    #[arg(long, short = 'x', short_alias = 'e', overrides_with = "shared")]
-    exclusive: bool,
-    /// Use the bare name as the Redis key, and so share the lock with redsync, node-redlock, redis-py
-    /// and rslock. It does not exclude a run without this option
-    #[arg(long)]
-    pub(crate) plain: bool,
-    /// How long the command has between TERM and KILL when the lock is being lost, or when the main
-    /// process has ended under --signal-main [default: about 0.3 times the TTL, up to 10s]
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) grace: Option<Duration>,
-    /// Signal only the command's main process, for a daemon that manages its workers. The other processes
-    /// get TERM once it has ended, and KILL after --grace. With -c, start the daemon with exec.
-    /// HUP, USR1 and USR2 do not end the wait for the lock
-    #[arg(long)]
-    pub(crate) signal_main: bool,
-    /// Keep the lock for at least this long, even if the command ends sooner: so only one of many hosts
-    /// runs a short job, although their clocks differ. Above max_ttl see --long-leases
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) at_least: Option<Duration>,
-    /// Allow leases above max_ttl where restarted Redis nodes wait, and accept a second holder if nodes lose their data.
-    /// Without it, a longer --ttl is held by extending leases of max_ttl, and a longer --at-least is refused
-    #[arg(long)]
-    pub(crate) long_leases: bool,
-    /// Run the command once per PERIOD across all hosts, and end with 0 if it has already run. A run
-    /// counts only if it succeeds: otherwise a host that is still waiting (--wait) takes over
-    #[arg(long, value_name = "PERIOD", value_parser = duration, group = "job")]
-    pub(crate) once_per: Option<Duration>,
-    /// Like --once-per, but once for each scheduled time of a crontab expression, such as '0 3 * * 1-5'. Each call,
-    /// including a manual retry, counts for the latest such time
-    #[arg(long, value_name = "EXPRESSION", group = "job")]
-    pub(crate) schedule: Option<String>,
-    /// The time zone of --schedule, such as Europe/Berlin [default: that of this host]
-    #[arg(long, value_name = "ZONE", requires = "schedule")]
-    #[arg(conflicts_with_all = ["once_per", "once_for"])]
-    pub(crate) time_zone: Option<String>,
-    /// How early a call may be and still count for the next time of --schedule. Limited to a quarter of the interval
-    /// since the previous time [default: 1m]
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "schedule")]
-    #[arg(conflicts_with_all = ["once_per", "once_for"])]
-    pub(crate) early: Option<Duration>,
-    /// Like --once-per, but once for this scheduled time (RFC 3339), unless a later one has run
-    #[arg(long, value_name = "TIME", group = "job")]
-    pub(crate) once_for: Option<String>,
-    /// Count a scheduled job's run before it starts, so that it is never repeated
-    #[arg(long, requires = "job")]
-    pub(crate) mark_first: bool,
-    /// Let the store drop a scheduled job's mark this long after the run [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job")]
-    pub(crate) expire_mark: Option<Duration>,
-    /// Also hold the lock on NAME; repeat it for more. The command runs when all are held. Scheduled jobs that must
-    /// not overlap each have their own RESOURCE, and share a NAME
-    #[arg(long, value_name = "NAME", conflicts_with = "permits")]
-    pub(crate) also: Vec<OsString>,
-    /// Let this many run at a time, on all hosts together. Each holds one of the locks RESOURCE/0,
-    /// RESOURCE/1 and so on
-    #[arg(long, value_name = "NUMBER")]
-    pub(crate) permits: Option<usize>,
-    /// A description, which status and list show beside host, process and time
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) label: Option<String>,
-    /// What to do if the lock is held elsewhere [default: fail; for a scheduled job, skip after the wait]
-    #[arg(long, value_name = "WHAT")]
-    pub(crate) if_held: Option<IfHeld>,
-    /// The exit status if the lock is held elsewhere, as with flock. With 0 there is no message [default: 75]
-    #[arg(long, short = 'E', value_name = "NUMBER", conflicts_with = "if_held")]
-    pub(crate) conflict_exit_code: Option<u8>,
-    /// Do not say who holds the lock, neither while waiting for it nor with status 75, and report
-    /// no skip of a scheduled job except for a mark in the future
+    /// Do not report holders, skips or clock drift
+    ///
+    /// The holder is named neither while waiting nor with status 75. The skip of a scheduled job is still reported if
+    /// its mark is in the future.
     #[arg(long, short)]
     pub(crate) quiet: bool,
-    /// Say when the lock is taken and released, why a job is skipped, and what the client logs of its nodes
+    /// Report each step
+    ///
+    /// Say when the lock is taken and released, why a job is skipped, and what the client logs of its nodes.
     #[arg(long, short, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
-    /// Run this line with $SHELL -c (or /bin/sh) in place of COMMAND, as with flock
+
+    /// How long the lock lasts unless it is extended
+    ///
+    /// [default: 10s, or as configured]
+    #[arg(long, value_name = "DURATION", help_heading = LOCK)]
+    pub(crate) ttl: Option<String>,
+    /// Keep the lock this long, even if the command ends
+    ///
+    /// Then only one of many hosts runs a short job, although their clocks differ. Above max_ttl see --long-leases.
+    #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = LOCK)]
+    pub(crate) at_least: Option<Duration>,
+    /// Allow leases above max_ttl, which are less safe
+    ///
+    /// This matters where restarted Redis nodes wait, and accepts a second holder if nodes lose their data. Without it,
+    /// a longer --ttl is held by extending leases of max_ttl, and a longer --at-least is refused.
+    #[arg(long, help_heading = LOCK)]
+    pub(crate) long_leases: bool,
+    /// Take the lock as a reader (Redis and Valkey only)
+    ///
+    /// Other users of --shared can hold it at the same time.
+    #[arg(long, short, help_heading = LOCK)]
+    pub(crate) shared: bool,
+    /// Take the lock exclusively, which is the default
+    #[arg(long, short = 'x', short_alias = 'e', overrides_with = "shared", help_heading = LOCK)]
+    exclusive: bool,
+    /// Also hold the lock on NAME; repeat it for more
+    ///
+    /// The command runs when all are held. Scheduled jobs that must not overlap each have their own RESOURCE, and share
+    /// a NAME.
+    #[arg(long, value_name = "NAME", conflicts_with = "permits", help_heading = LOCK)]
+    pub(crate) also: Vec<OsString>,
+    /// Let this many run at a time, on all hosts together
+    ///
+    /// Each holds one of the locks RESOURCE/0, RESOURCE/1 and so on.
+    #[arg(long, value_name = "NUMBER", help_heading = LOCK)]
+    pub(crate) permits: Option<usize>,
+    /// A description for status and list
+    ///
+    /// They show it beside host, process and time.
+    #[arg(long, value_name = "TEXT", help_heading = LOCK)]
+    pub(crate) label: Option<String>,
+    /// Use the bare name as the Redis key
+    ///
+    /// This shares the lock with redsync, node-redlock, redis-py and rslock. It does not exclude a run without this
+    /// option.
+    #[arg(long, help_heading = LOCK)]
+    pub(crate) plain: bool,
+
+    /// How long to wait, or "forever"
+    ///
+    /// [default: 30s, or as configured; 0s with --if-held skip and with --at-least, unless --attempts is given]
+    #[arg(long, value_name = "DURATION", help_heading = WAITING)]
+    wait: Option<String>,
+    /// How often to try, or "unlimited"
+    ///
+    /// All tries fall within the wait. [default: retry.attempts as configured; unlimited for a scheduled job]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "nonblock", help_heading = WAITING)]
+    pub(crate) attempts: Option<String>,
+    /// Do not wait: the same as --wait 0s
+    #[arg(help_heading = WAITING)]
+    #[arg(long, short, alias = "nonblocking", alias = "nb", conflicts_with_all = ["wait", "timeout"])]
+    nonblock: bool,
+    /// Like --wait, in seconds as with flock
+    ///
+    /// The number may also have a unit.
+    #[arg(long, short = 'w', value_name = "SECONDS", conflicts_with = "wait", help_heading = WAITING)]
+    timeout: Option<String>,
+    /// "skip" or "fail" if the lock is held
+    ///
+    /// "skip" ends with status 0, without a message, and "fail" with 75. [default: fail; for a scheduled job, skip
+    /// after the wait]
+    #[arg(long, value_name = "WHAT", hide_possible_values = true, help_heading = WAITING)]
+    pub(crate) if_held: Option<IfHeld>,
+    /// The exit status if the lock is held
+    ///
+    /// As with flock. With 0 there is no message. [default: 75]
+    #[arg(long, short = 'E', value_name = "NUMBER", conflicts_with = "if_held", help_heading = WAITING)]
+    pub(crate) conflict_exit_code: Option<u8>,
+
+    /// Run this shell line in place of COMMAND
+    ///
+    /// It runs with $SHELL -c (or /bin/sh), as with flock.
+    #[arg(help_heading = COMMAND)]
     #[arg(
         long = "command",
         short = 'c',
@@ -296,9 +304,65 @@ pub(crate) struct Run {
         conflicts_with = "command"
     )]
     shell_line: Option<OsString>,
+    /// The time between TERM and KILL
+    ///
+    /// It applies when the lock is being lost, or when the main process has ended under --signal-main. [default: about
+    /// 0.3 times the TTL, up to 10s]
+    #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = COMMAND)]
+    pub(crate) grace: Option<Duration>,
+    /// Signal only the main process, for a daemon
+    ///
+    /// The daemon manages its workers. They get TERM once it has ended, and KILL after --grace. With -c, start the
+    /// daemon with exec. HUP, USR1 and USR2 do not end the wait for the lock.
+    #[arg(long, help_heading = COMMAND)]
+    pub(crate) signal_main: bool,
+
+    /// Run once per PERIOD across all hosts
+    ///
+    /// End with 0 if the command has already run. A run counts only if it succeeds: otherwise a host that is still
+    /// waiting (--wait) takes over.
+    #[arg(long, value_name = "PERIOD", value_parser = duration, group = "job", help_heading = SCHEDULED)]
+    pub(crate) once_per: Option<Duration>,
+    /// Run once for each time of a crontab expression
+    ///
+    /// Like --once-per, for an expression such as '0 3 * * 1-5'. Each call, including a manual retry, counts for the
+    /// latest scheduled time.
+    #[arg(long, value_name = "EXPRESSION", group = "job", help_heading = SCHEDULED)]
+    pub(crate) schedule: Option<String>,
+    /// The zone of --schedule, such as Europe/Berlin
+    ///
+    /// [default: that of this host]
+    #[arg(long, value_name = "ZONE", requires = "schedule", help_heading = SCHEDULED)]
+    #[arg(conflicts_with_all = ["once_per", "once_for"])]
+    pub(crate) time_zone: Option<String>,
+    /// How early a call may be for --schedule
+    ///
+    /// Such a call counts for the next scheduled time. Limited to a quarter of the interval since the previous time.
+    /// [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "schedule", help_heading = SCHEDULED)]
+    #[arg(conflicts_with_all = ["once_per", "once_for"])]
+    pub(crate) early: Option<Duration>,
+    /// Run once for this scheduled time (RFC 3339)
+    ///
+    /// Like --once-per. The command is also skipped if it has run for a later time.
+    #[arg(long, value_name = "TIME", group = "job", help_heading = SCHEDULED)]
+    pub(crate) once_for: Option<String>,
+    /// Count the run before it starts
+    ///
+    /// It is then never repeated, even if it fails.
+    #[arg(long, requires = "job", help_heading = SCHEDULED)]
+    pub(crate) mark_first: bool,
+    /// Forget the run after this long
+    ///
+    /// The store then drops the job's mark. [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job", help_heading = SCHEDULED)]
+    pub(crate) expire_mark: Option<Duration>,
+
     /// What to lock: any name
     pub(crate) resource: OsString,
-    /// The command and its arguments. Options after the command's name are passed to it
+    /// The command and its arguments
+    ///
+    /// Options after the command's name are passed to it.
     #[arg(
         trailing_var_arg = true,
         required_unless_present = "shell_line",

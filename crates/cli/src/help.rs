@@ -42,7 +42,16 @@ pub(crate) const COMMAND: Sections = &[
     ),
 ];
 
-/// The sections of the help for `run`.
+/// The end of `run -h`.
+pub(crate) const RUN_SUMMARY: Sections = &[(
+    "Examples",
+    "  quorumlock run --wait 10m rebuild ./rebuild-index
+      wait for up to ten minutes for the lock \"rebuild\", then run the job
+  quorumlock run --once-per 1h report ./report
+      every host starts it hourly: one runs it, and another if that one fails",
+)];
+
+/// The sections of `run --help`.
 pub(crate) const RUN: Sections = &[
     (
         "Examples",

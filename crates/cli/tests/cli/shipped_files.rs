@@ -41,6 +41,19 @@ fn completions_and_man_pages_are_generated() {
     assert_eq!(wrong.code(), 64, "{wrong:?}");
 }
 
+#[test]
+fn short_help_of_run_fits_sixty_lines() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for columns in [80, 100] {
+        let mut help = command(dir.path(), &["run", "-h"]);
+        help.env("COLUMNS", columns.to_string());
+        let text = Running::start(help).finish().out;
+        assert!(text.lines().count() <= 60, "{text}");
+        assert!(text.lines().all(|line| line.len() <= columns), "{text}");
+        assert_eq!(text.matches("\n  quorumlock run ").count(), 2, "{text}");
+    }
+}
+
 /// Returns the arguments of each `quorumlock run` line in an example, up to `--`.
 fn lines(text: &str) -> Vec<Vec<String>> {
     let runs = text
