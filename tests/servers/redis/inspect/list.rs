@@ -1,6 +1,6 @@
 //! Tests of `Client::list`.
 
-use quorumlock::{Client, FaultKind, Listing, LockState, Node};
+use quorumlock::{Client, FaultKind, Listing, LockState, Loss, Node};
 
 use support::helpers::*;
 use support::*;
@@ -100,7 +100,12 @@ async fn unusual_names_are_listed_unchanged_in_cluster_mode() {
     let client = open(settings(cluster.urls(), TTL).prefix("{p}"));
     let guard = client.lock("}x{").acquire().await.expect("free");
     let freed = client.force_release("}x{").await.expect("no cross-slot");
-    assert!(freed.was_held && guard.is_held(), "{freed}");
+    assert!(freed.was_held, "{freed}");
+    // The holder may notice at any moment, so only its eventual loss can be asserted.
+    assert_eq!(
+        tokio::time::timeout(TTL, guard.lost()).await,
+        Ok(Loss::Deleted)
+    );
 }
 
 #[tokio::test]
