@@ -21,7 +21,7 @@
 //! let guard = client.lock("nightly").acquire().await?;
 //! // Do the work. Before each step that matters:
 //! assert!(guard.is_held());
-//! guard.release().await?;
+//! drop(guard); // Releases the lock.
 //! # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 //! # }
 //! ```

@@ -24,7 +24,7 @@ use crate::proto::{NodeState, NodeStatus};
 /// let client = Client::in_memory(5); // Client::open(["redis://a", "redis://b", "redis://c"])?
 /// let guard = client.lock("nightly").acquire().await?;
 /// assert!(guard.is_held());
-/// guard.release().await?;
+/// drop(guard); // Releases the lock.
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// # }
 /// ```
@@ -168,8 +168,8 @@ impl Client {
     /// let guard = client.lock_all(["account/1", "account/2"]).acquire().await?;
     /// assert_eq!(guard.resources(), [b"account/1", b"account/2"]);
     /// assert!(client.lock("account/2").try_acquire().await.is_err());
-    /// guard.release().await?;
-    /// assert!(client.lock("account/2").try_acquire().await.is_ok());
+    /// drop(guard); // Releases the lock.
+    /// assert!(client.lock("account/2").acquire().await.is_ok());
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```

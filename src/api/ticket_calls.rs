@@ -43,7 +43,9 @@ impl Client {
     /// let client = Client::in_memory(5);
     /// let ticket = client.lock("seat/12a").acquire().await?.detach().await?;
     /// let guard = client.attach(&ticket).await?;
-    /// guard.release().await?;
+    /// if let Err(error) = guard.release().await {
+    ///     eprintln!("{error}");
+    /// }
     /// assert!(client.attach(&ticket).await.is_err());
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }

@@ -39,21 +39,21 @@ use crate::proto::FaultKind;
 /// assert_eq!(node.keys(), ["quorumlock:{job}"]);
 /// node.wipe();
 /// assert!(node.keys().is_empty());
-/// guard.release().await?;
+/// guard.release().await.expect("a quorum");
 ///
 /// // Each of these leaves two of three nodes, which are enough.
 /// node.refuse();
 /// node.heal();
 /// node.fail_next(FaultKind::Busy, 1);
-/// client.lock("job").acquire().await?.release().await?;
+/// client.lock("job").acquire().await?.release().await.expect("a quorum");
 /// node.kill();
-/// client.lock("job").acquire().await?.release().await?;
+/// client.lock("job").acquire().await?.release().await.expect("a quorum");
 /// node.restart_with_data();
-/// client.lock("job").acquire().await?.release().await?;
+/// client.lock("job").acquire().await?.release().await.expect("a quorum");
 /// node.restart_empty();
-/// client.lock("job").acquire().await?.release().await?;
+/// client.lock("job").acquire().await?.release().await.expect("a quorum");
 /// node.hang();
-/// client.lock("job").acquire().await?.release().await?;
+/// client.lock("job").acquire().await?.release().await.expect("a quorum");
 /// node.resume();
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// ```

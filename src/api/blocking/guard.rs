@@ -23,7 +23,7 @@ use crate::quorum::FencingToken;
 ///
 /// let guard = Client::in_memory(5).lock("ledger").acquire()?;
 /// assert!(guard.is_held() && guard.remaining() > Duration::from_secs(9));
-/// guard.release()?;
+/// drop(guard); // Releases the lock.
 /// # Ok::<(), Box<dyn std::error::Error>>(()) })().unwrap();
 /// # }
 /// ```
@@ -286,9 +286,10 @@ impl Guard {
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// let guard = quorumlock::blocking::Client::in_memory(3).lock("job").acquire().unwrap();
-    /// guard.release()?;
+    /// if let Err(quorumlock::ReleaseError::Lost(loss)) = guard.release() {
+    ///     eprintln!("another holder may have worked meanwhile: {loss}");
+    /// }
     /// # }
-    /// # Ok::<(), quorumlock::ReleaseError>(())
     /// ```
     pub fn release(self) -> Result<(), ReleaseError> {
         wait(self.guard.release())

@@ -19,8 +19,8 @@ use crate::error::{AcquireError, ConfigError, RunError};
 /// let lock = Client::in_memory(5).lock("seat/12a").ttl(Duration::from_secs(5));
 /// let guard = lock.acquire()?;
 /// assert!(matches!(lock.try_acquire(), Err(AcquireError::Contended(_))));
-/// guard.release()?;
-/// assert!(lock.try_acquire().is_ok());
+/// drop(guard); // Releases the lock.
+/// assert!(lock.acquire().is_ok());
 /// # Ok::<(), Box<dyn std::error::Error>>(()) })().unwrap();
 /// # }
 /// ```

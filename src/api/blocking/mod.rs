@@ -8,7 +8,7 @@
 //! let client = Client::in_memory(5); // Client::open(["redis://a", "redis://b", "redis://c"])?
 //! let guard = client.lock("nightly").acquire()?;
 //! assert!(guard.is_held());
-//! guard.release()?;
+//! drop(guard); // Releases the lock.
 //! # Ok::<(), Box<dyn std::error::Error>>(()) })().unwrap();
 //! # }
 //! ```

@@ -121,7 +121,7 @@ impl Guard {
     /// let guard = client.lock("alert").acquire().await?;
     /// guard.keep_at_least(std::time::Duration::from_secs(30)).await?;
     /// assert!(!guard.minimum_left().is_zero());
-    /// guard.release().await?;
+    /// drop(guard);
     /// assert!(client.status("alert").await?.state.is_held());
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }

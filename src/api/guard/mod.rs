@@ -54,7 +54,7 @@ pub use lost::Lost;
 /// guard.extend_to(Duration::from_secs(40)).await?;
 /// assert!(guard.remaining() > Duration::from_secs(38));
 /// let held = guard.held();
-/// guard.release().await?;
+/// drop(guard); // Releases the lock.
 /// assert!(!held.is_held());
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// # }
@@ -146,7 +146,7 @@ impl Guard {
     /// let first = guard.fencing_token();
     /// guard.extend().await.unwrap();
     /// assert_eq!(guard.fencing_token(), first);
-    /// guard.release().await?;
+    /// drop(guard); // Releases the lock.
     /// assert!(lock.acquire().await?.fencing_token() > first);
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }

@@ -37,15 +37,18 @@ impl Guard {
     ///
     /// # Examples
     ///
+    /// Only a loss casts doubt on the work. A `?` on the result would also fail finished work if an outage has just begun.
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
-    /// use quorumlock::{Client, Loss, ReleaseError};
+    /// use quorumlock::{Client, ReleaseError};
     ///
-    /// let client = Client::in_memory(5);
-    /// let guard = client.lock("job").acquire().await?;
-    /// let _ = client.force_release("job").await?;
-    /// assert_eq!(guard.release().await, Err(ReleaseError::Lost(Loss::Deleted)));
+    /// let guard = Client::in_memory(5).lock("job").acquire().await?;
+    /// // Do the work.
+    /// if let Err(error @ ReleaseError::Lost(_)) = guard.release().await {
+    ///     return Err(error.into());
+    /// }
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```

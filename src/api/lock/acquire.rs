@@ -66,7 +66,7 @@ impl Lock {
     /// let lock = client.lock("nightly").wait(Duration::from_secs(5));
     /// let guard = lock.acquire().await?;
     /// println!("working with token {}", guard.fencing_token());
-    /// guard.release().await?;
+    /// drop(guard); // Releases the lock.
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
@@ -108,7 +108,7 @@ impl Lock {
     /// use quorumlock::AcquireError;
     ///
     /// match client.lock("nightly").try_acquire().await {
-    ///     Ok(guard) => guard.release().await?,
+    ///     Ok(guard) => drop(guard),
     ///     Err(AcquireError::Contended(_)) => println!("another host is doing it"),
     ///     Err(error) => return Err(error.into()),
     /// }

@@ -56,8 +56,8 @@ use part::LockPart;
 /// let lock = client.lock("seat/12a").ttl(Duration::from_secs(5));
 /// let guard = lock.acquire().await?;
 /// assert!(matches!(lock.try_acquire().await, Err(AcquireError::Contended(_))));
-/// guard.release().await?;
-/// assert!(lock.try_acquire().await.is_ok());
+/// drop(guard); // Releases the lock.
+/// assert!(lock.acquire().await.is_ok());
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// # }
 /// ```

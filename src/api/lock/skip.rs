@@ -60,7 +60,7 @@ impl Lock {
     /// # let client = quorumlock::Client::in_memory(5);
     /// let lock = client.lock("nightly").wait(std::time::Duration::ZERO);
     /// match lock.acquire_unless_held().await {
-    ///     Ok(guard) => guard.release().await?,
+    ///     Ok(guard) => drop(guard),
     ///     Err(error) if error.is_contended() => println!("another host is doing it"),
     ///     Err(error) => return Err(error.into()),
     /// }
