@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! scripts/cluster up
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) cargo run --example blocking
-//! cargo run --example blocking --features test-util      # without servers: nodes in memory
+//! cargo run --example blocking
 //! ```
 //!
 //! Every call blocks its thread. The client extends the lock on a thread of its own.
+
+mod local;
 
 use std::error::Error;
 use std::thread::sleep;
@@ -20,7 +21,7 @@ const PAGES: u32 = 5;
 const PAGE: Duration = Duration::from_millis(100);
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let client = client()?;
+    let client = Client::open(local::nodes())?;
     // Wait up to half a minute for another process to finish its report.
     let lock = client.lock("report").wait(Duration::from_secs(30));
 
@@ -35,8 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // A lock can also be held through a guard, which releases the lock when it goes out of scope.
     let guard = client.lock("index").acquire()?;
     println!("indexing, token {}", guard.fencing_token());
-    guard.release()?;
-    Ok(client.close()?)
+    Ok(())
 }
 
 /// Blocking work cannot be cancelled when the lock is lost, so it checks the lock before each page.
@@ -53,14 +53,4 @@ fn write_report(held: &Held) -> Result<u32, std::io::Error> {
         );
     }
     Ok(PAGES)
-}
-
-fn client() -> Result<Client, Box<dyn Error>> {
-    match std::env::var("QUORUMLOCK_NODES") {
-        Ok(nodes) => Ok(Client::open(nodes.split(','))?),
-        #[cfg(feature = "test-util")]
-        Err(_) => Ok(Client::in_memory(5)),
-        #[cfg(not(feature = "test-util"))]
-        Err(_) => Err("set QUORUMLOCK_NODES, or build with the feature test-util".into()),
-    }
 }

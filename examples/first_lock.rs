@@ -1,8 +1,11 @@
-//! The README's program, on the nodes in `QUORUMLOCK_NODES`.
+//! The README's program.
 //!
 //! ```text
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) cargo run --example first_lock
+//! scripts/cluster up
+//! cargo run --example first_lock
 //! ```
+
+mod local;
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use quorumlock::{Client, Config, RestartGuard};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let nodes = [std::env::var("QUORUMLOCK_NODES").map_err(|_| "set QUORUMLOCK_NODES")?];
+    let nodes = local::nodes();
     let client = Client::with_config(Config::new(nodes).restart_guard(RestartGuard::TrustAof))?;
     if let Err(why) = client.ready().await {
         println!("Waiting: {why}"); // Says why the nodes cannot grant a lock yet.

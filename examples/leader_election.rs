@@ -14,6 +14,8 @@
 //! should carry the term, a fencing token that grows from leader to leader. The receiver then refuses any term below
 //! the highest that it has seen (`quorumlock::fence`).
 
+mod local;
+
 use std::convert::Infallible;
 use std::error::Error;
 use std::time::Duration;
@@ -31,11 +33,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let name = std::env::args().nth(1).unwrap_or_else(|| "ada".to_owned());
-    let nodes = std::env::var("QUORUMLOCK_NODES").unwrap_or_else(|_| {
-        let node = |port| format!("redis://127.0.0.1:{port}");
-        (7101..=7105).map(node).collect::<Vec<_>>().join(",")
-    });
-    let client = Client::with_config(Config::new(nodes.split(',')).ttl(TTL))?;
+    let client = Client::with_config(Config::new(local::nodes()).ttl(TTL))?;
     tokio::spawn(follow(client.watch("leader")?, name.clone()));
     let campaign = client
         .lock("leader")

@@ -12,6 +12,8 @@
 //! exclusively, so it begins when the last worker has released the lock, and new work has to wait. After moving the
 //! data, the migration downgrades to a shared lock, so that the workers can continue while it checks its result.
 
+mod local;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -31,17 +33,14 @@ struct Accounts {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let nodes = std::env::var("QUORUMLOCK_NODES").unwrap_or_else(|_| {
-        let node = |port| format!("redis://127.0.0.1:{port}");
-        (7101..=7105).map(node).collect::<Vec<_>>().join(",")
-    });
+    let nodes = local::nodes();
     let accounts = Arc::new(Accounts::default());
     let mut workers = Vec::new();
     for _ in 0..WORKERS {
-        let (client, accounts) = (Client::open(nodes.split(','))?, Arc::clone(&accounts));
+        let (client, accounts) = (Client::open(&nodes)?, Arc::clone(&accounts));
         workers.push(tokio::spawn(async move { work(&client, &accounts).await }));
     }
-    migrate(&Client::open(nodes.split(','))?, &accounts).await?;
+    migrate(&Client::open(&nodes)?, &accounts).await?;
     for worker in workers {
         worker.await??;
     }
@@ -89,5 +88,5 @@ async fn migrate(client: &Client, accounts: &Accounts) -> Result<(), Box<dyn Err
     guard.downgrade().await?;
     println!("the migration is done, and looks at what it did");
     tokio::time::sleep(Duration::from_millis(50)).await;
-    Ok(guard.release().await?)
+    Ok(())
 }

@@ -9,6 +9,8 @@
 //! The example uses the nodes in `QUORUMLOCK_NODES`, or else the nodes of `scripts/cluster up`. It exits with 0 if the
 //! lock is held or was released, with 1 if the lock is free, and with 2 if too few nodes answer.
 
+mod local;
+
 use std::error::Error;
 use std::process::ExitCode;
 
@@ -16,11 +18,7 @@ use futures::executor::block_on;
 use quorumlock::{Client, ForceReleaseError, LockState};
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
-    let nodes = std::env::var("QUORUMLOCK_NODES").unwrap_or_else(|_| {
-        let node = |port| format!("redis://127.0.0.1:{port}");
-        (7101..=7105).map(node).collect::<Vec<_>>().join(",")
-    });
-    let client = Client::open(nodes.split(','))?;
+    let client = Client::open(local::nodes())?;
     let mut args = std::env::args().skip(1);
     let (verb, name) = (args.next().unwrap_or_default(), args.next());
     let name = name.unwrap_or_default();

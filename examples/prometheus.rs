@@ -12,6 +12,8 @@
 //! The order matters: install the recorder, call [`quorumlock::metrics::describe`], and only then create the client.
 //! Configure buckets, because the exporter otherwise produces summaries, which cannot be aggregated over instances.
 
+mod local;
+
 use std::convert::Infallible;
 use std::error::Error;
 use std::time::Duration;
@@ -45,7 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .install_recorder()?;
     quorumlock::metrics::describe();
 
-    let client = Client::with_config(config()?)?;
+    let client = Client::with_config(Config::new(local::nodes()).with_env()?)?;
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).await?;
     println!("http://{}/metrics", listener.local_addr()?);
     tokio::select! {
@@ -53,15 +55,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         served = serve(listener, collected) => served?,
         interrupt = tokio::signal::ctrl_c() => interrupt?,
     }
-    Ok(client.close().await?)
-}
-
-fn config() -> Result<Config, Box<dyn Error>> {
-    if std::env::var_os("QUORUMLOCK_NODES").is_some() {
-        return Ok(Config::from_env()?);
-    }
-    let node = |port| format!("redis://127.0.0.1:{port}");
-    Ok(Config::new((7101..=7105).map(node)))
+    Ok(())
 }
 
 /// A sample workload: one lock that is held permanently, one that tasks compete for, and two that are tried

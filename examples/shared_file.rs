@@ -6,12 +6,14 @@
 //!   writer bob ──┘  write 34 …    fence::Highest
 //!
 //! scripts/cluster up
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) cargo run --example shared_file
+//! cargo run --example shared_file
 //! ```
 //!
 //! One process, the keeper, owns the file, and writers send it each line with their fencing token. Each writer is a
 //! separate process, so that one can be paused with SIGSTOP between its last check of the lock and its write. No lock
 //! can prevent that write; only the keeper can refuse it. The program exits with 0 only if the file is as expected.
+
+mod local;
 
 use std::error::Error;
 use std::fs::{File, OpenOptions};
@@ -48,8 +50,8 @@ fn main() -> ExitCode {
 /// Acquires the lock and writes two lines, each when the parent process says so.
 #[tokio::main]
 async fn write_twice(name: &str) -> Result<(), Failure> {
-    // The nodes are in QUORUMLOCK_NODES. The guard extends the lock automatically.
-    let config = Config::from_env()?.ttl(TTL).max_ttl(TTL);
+    // The guard extends the lock automatically.
+    let config = Config::from_env()?.ttl(TTL);
     let client = Client::with_config(config)?;
     let guard = client.lock("shared-file").acquire().await?;
     let token = guard.fencing_token();
@@ -71,8 +73,7 @@ async fn write_twice(name: &str) -> Result<(), Failure> {
         eprintln!("  {name} hears: {answer}");
     }
     println!("over {}", if guard.is_held() { "held" } else { "lost" });
-    guard.release().await?;
-    Ok(client.close().await?)
+    Ok(())
 }
 
 // --- the keeper of the file -------------------------------------------------------------------
@@ -122,9 +123,10 @@ impl Drop for Keeper {
 // --- the story --------------------------------------------------------------------------------
 
 fn tell() -> Result<(), Failure> {
+    let nodes = local::nodes().join(",");
     let mut keeper = Keeper::new()?;
     println!("Ada takes the lock and writes a line.");
-    let mut ada = Writer::start("ada")?;
+    let mut ada = Writer::start("ada", &nodes)?;
     let old = ada.ready()?;
     ada.order("go")?;
     if let Err(stale) = ada.serve(&mut keeper)? {
@@ -137,7 +139,7 @@ fn tell() -> Result<(), Failure> {
     ada.order("go")?;
 
     println!("Her lease runs out, and Bob has the lock.");
-    let mut bob = Writer::start("bob")?;
+    let mut bob = Writer::start("bob", &nodes)?;
     let new = bob.ready()?;
     bob.order("go")?;
     if let Err(stale) = bob.serve(&mut keeper)? {
@@ -181,9 +183,11 @@ struct Writer {
 }
 
 impl Writer {
-    fn start(name: &'static str) -> Result<Writer, Failure> {
+    fn start(name: &'static str, nodes: &str) -> Result<Writer, Failure> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["writer", name]);
+        command
+            .args(["writer", name])
+            .env("QUORUMLOCK_NODES", nodes);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
         let (orders, says) = (child.stdin.take(), child.stdout.take());

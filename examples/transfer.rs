@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! scripts/cluster up
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) cargo run --example transfer
-//! cargo run --example transfer --features test-util      # without servers: nodes in memory
+//! cargo run --example transfer
 //! ```
 //!
 //! Two tasks transfer money in opposite directions at the same time. If they took the locks one by one, each could hold
 //! the lock that the other task needs, and deadlock. `lock_all` acquires both locks or neither.
+
+mod local;
 
 use std::error::Error;
 use std::sync::Mutex;
@@ -42,7 +43,7 @@ impl Account {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let client = client()?;
+    let client = Client::open(local::nodes())?;
     let (ada, bob) = (
         Account::new("account/ada", 10_000),
         Account::new("account/bob", 10_000),
@@ -61,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     tokio::try_join!(there, back)?;
     println!("ada has {}, bob has {}", ada.cents(), bob.cents());
-    Ok(client.close().await?)
+    Ok(())
 }
 
 async fn transfer(
@@ -97,14 +98,4 @@ async fn transfer(
         );
     })
     .await
-}
-
-fn client() -> Result<Client, Box<dyn Error>> {
-    match std::env::var("QUORUMLOCK_NODES") {
-        Ok(nodes) => Ok(Client::open(nodes.split(','))?),
-        #[cfg(feature = "test-util")]
-        Err(_) => Ok(Client::in_memory(5)),
-        #[cfg(not(feature = "test-util"))]
-        Err(_) => Err("set QUORUMLOCK_NODES, or build with the feature test-util".into()),
-    }
 }

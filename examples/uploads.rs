@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! scripts/cluster up
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) cargo run --example uploads      # in several terminals
-//! cargo run --example uploads --features test-util      # without servers: nodes in memory
+//! cargo run --example uploads      # in several terminals
 //! ```
 //!
 //! As with `tokio::sync::Semaphore`, a task waits for a permit and returns it by dropping it. Here all hosts share the
 //! permits, and the permit of a dead process becomes free after its `ttl`.
+
+mod local;
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -25,11 +26,11 @@ static MOST: AtomicUsize = AtomicUsize::new(0);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let client = client()?;
+    let client = Client::open(local::nodes())?;
     let uploads = client.semaphore("uploads", PERMITS);
     try_join_all((0..FILES).map(|file| upload(&uploads, file))).await?;
     println!("{FILES} files uploaded, {} at a time", MOST.load(SeqCst));
-    Ok(client.close().await?)
+    Ok(())
 }
 
 async fn upload(uploads: &Lock, file: usize) -> Result<(), AcquireError> {
@@ -43,14 +44,4 @@ async fn upload(uploads: &Lock, file: usize) -> Result<(), AcquireError> {
     NOW.fetch_sub(1, SeqCst);
     drop(permit);
     Ok(())
-}
-
-fn client() -> Result<Client, Box<dyn Error>> {
-    match std::env::var("QUORUMLOCK_NODES") {
-        Ok(nodes) => Ok(Client::open(nodes.split(','))?),
-        #[cfg(feature = "test-util")]
-        Err(_) => Ok(Client::in_memory(5)),
-        #[cfg(not(feature = "test-util"))]
-        Err(_) => Err("set QUORUMLOCK_NODES, or build with the feature test-util".into()),
-    }
 }

@@ -51,7 +51,7 @@ pub async fn run() -> Result<(), Box<dyn Error>> {
 
     (0..3).for_each(|index| nodes.node(index).restart_empty());
     say("The three nodes come back empty. They do not count until all earlier locks have expired.");
-    third.acquire().await?.release().await?;
+    let _guard = third.acquire().await?;
     say("Worker 3 gets the lock, and finishes the job.");
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! scripts/cluster up
-//! QUORUMLOCK_NODES=$(scripts/cluster urls) QUORUMLOCK_POSTGRES='host=/run/postgresql user=me' \
+//! QUORUMLOCK_POSTGRES='host=/run/postgresql user=me' \
 //!     cargo run --features postgres --example seat_booking
 //!
 //! # or with the locks in PostgreSQL, too, after `quorumlock sql | psql`:
@@ -36,6 +36,8 @@ use quorumlock::{Client, Config};
 
 mod crowd;
 mod database;
+#[path = "../local/mod.rs"]
+mod local;
 mod scenes;
 mod shop;
 mod tally;
@@ -57,17 +59,15 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result<(), Failure> {
+    // A seat is reserved for a limited time, so locks are not extended.
+    let config = Config::new(local::nodes()).with_env()?.auto_extend(false);
+    let client = Client::with_config(config.ttl(shop::LEASE).node_timeout(shop::PATIENCE))?;
     let database = env::var("QUORUMLOCK_POSTGRES").map_err(
         |_| "set QUORUMLOCK_POSTGRES to a PostgreSQL database: a URL, or key=value pairs",
     )?;
-    // QUORUMLOCK_NODES names the lock store. A seat is reserved for a limited time, so locks are not extended.
-    let config = Config::from_env()?.ttl(shop::LEASE).auto_extend(false);
-    let config = config.node_timeout(shop::PATIENCE);
-    let client = Client::with_config(config)?;
     let theatre = Theatre::build(&database).await?;
     let outcome = play(&theatre, &client).await;
     theatre.pull_down().await?;
-    client.close().await?;
     outcome
 }
 

@@ -72,7 +72,8 @@ impl Shop {
         match self.hall.begin(seat, guard.fencing_token()).await? {
             Seat::Free => Ok(Reserved::Yes(guard)),
             Seat::Sold => {
-                guard.release().await?;
+                // The seat is sold, whether or not the nodes confirm the release.
+                let _ = guard.release().await;
                 Ok(Reserved::Sold)
             }
             // Our lease expired before this check, and a later buyer has reserved the seat.

@@ -1,6 +1,7 @@
 //! Runs the examples that need servers, so that an example that stops working fails a test.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -95,6 +96,48 @@ fn run_on(name: &str, nodes: &str, postgres: Option<&Postgres>) -> String {
         text(&stderr)
     );
     told
+}
+
+/// Finds five consecutive free ports, which stand for those of `scripts/cluster up`, and returns the first. They lie
+/// below the range from which the kernel gives ports to the other tests.
+fn free_base_port() -> u16 {
+    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let start = 23_000 + (std::process::id() % 1_000) as u16 * 5;
+    let found = (start..30_000).find(|first| (*first..first + 5).all(is_free));
+    found.expect("five free ports")
+}
+
+fn run_by_default(name: &str, base: u16) -> Output {
+    let mut command = Command::new(program(name));
+    command.env_remove("QUORUMLOCK_NODES");
+    command.env("QUORUMLOCK_CLUSTER_BASE_PORT", base.to_string());
+    command.output().expect("the example runs")
+}
+
+#[test]
+fn examples_use_the_local_nodes_or_say_how_to_start_them() {
+    let base = free_base_port();
+    let names = "blocking check first_lock leader_election migration operator prometheus seat_booking \
+                 shared_file transfer uploads";
+    for name in names.split(' ') {
+        let output = run_by_default(name, base);
+        assert_eq!(output.status.code(), Some(2), "{name}: {output:?}");
+        assert!(
+            text(&output.stderr).contains("scripts/cluster up"),
+            "{name}"
+        );
+    }
+
+    let nodes = Cluster::with(5, |index, server| server.port(base + index as u16));
+    for down in [0, 2] {
+        (0..down).for_each(|index| nodes[index].kill());
+        let output = run_by_default("blocking", base);
+        assert!(
+            output.status.success() && output.stderr.is_empty(),
+            "{output:?}"
+        );
+    }
+    assert!(nodes[4].probe().get("quorumlock:since").is_some());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let nodes = std::env::var("QUORUMLOCK_NODES").map_err(|_| "set QUORUMLOCK_NODES")?;
+    let nodes = services::local::nodes().join(",");
     let manager = rslock::LockManager::new(nodes.split(',').collect());
     let Ok(lock) = manager.lock(b"nightly", Duration::from_secs(60)).await else {
         println!("refused");

@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let paused = lock.acquire().await?.fencing_token();
     let guard = lock.acquire().await?;
     book(&pool, guard.fencing_token(), "bob").await?;
-    guard.release().await?;
+    drop(guard);
     book(&pool, paused, "ada").await?;
     Ok(())
 }
