@@ -200,7 +200,8 @@ pub(crate) struct RateTracker {
 }
 
 impl RateTracker {
-    /// Returns a new estimate if `reading` ends a period. The error aimed at is a tenth of the rate that is `allowed`.
+    /// Returns a new estimate if `reading` ends a period. The error aimed at is a tenth of the rate that is `allowed`,
+    /// or of the measured rate if that is larger, so that slow replies do not delay the warning of an obvious drift.
     pub(crate) fn add(&mut self, reading: Reading, allowed: f64) -> Option<Bounds> {
         let start = *self.period_start.get_or_insert(reading);
         let length = reading.sent.since(start.received);
@@ -208,7 +209,7 @@ impl RateTracker {
             return None;
         }
         let rate = reading.rate_since(&start)?;
-        if rate.error() > allowed / 10.0 && length < MAX_PERIOD {
+        if rate.error() > allowed.max(rate.at_least()) / 10.0 && length < MAX_PERIOD {
             return None;
         }
         self.period_start = Some(reading);

@@ -108,3 +108,11 @@ fn tracker_follows_a_slew_to_its_end() {
     assert!(rates[0].at_least() > 0.018, "{rates:?}");
     assert_eq!(rates.last().unwrap().at_least(), 0.0);
 }
+
+/// Round trips of 10 ms blur a rate near the allowance for over half a minute, but not a rate of 8 %.
+#[test]
+fn large_drift_is_tracked_early_over_a_slow_link() {
+    let estimates = |rate: f64| tracked(&read(&[(5_000, 5_000); 80], |now| now * (1.0 + rate)));
+    assert!(estimates(0.08)[0].at_least() > 0.06);
+    assert_eq!(estimates(0.008), []);
+}
