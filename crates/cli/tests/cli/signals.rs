@@ -80,10 +80,12 @@ fn child_killed_by_signal_exits_128_plus_signal() {
 fn lock_is_held_until_the_signalled_group_exits() {
     let site = Site::with(5, Duration::from_secs(1));
     // The group leader exits at once, and a grandchild keeps working for longer than the TTL.
-    let script = "(trap 'touch told' TERM; touch up; sleep 0.7; sleep 0.7; touch done) & exit 3";
+    let script = "echo $$ > leader; \
+                  (trap 'touch told' TERM; touch up; sleep 0.7; sleep 0.7; touch done) & exit 3";
     let run = site.spawn(&["run", "job", "--", "sh", "-c", script]);
     site.await_file("up");
     std::thread::sleep(50 * MS);
+    assert!(eventually(LIMIT, || !is_alive(pid_in(&site, "leader"))));
     run.signal(libc::SIGTERM);
     site.await_file("told");
     let probe = site.cluster.probe();
