@@ -46,7 +46,7 @@ pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
 pub use probe::Probe;
 pub use process::{is_alive, send_signal, spawn_tied, state_of};
-pub use program::server_version;
+pub use program::{find_server, server_version};
 pub use proxy::Proxy;
 pub use quorumlock_test_tier::tier;
 pub use replicated::{

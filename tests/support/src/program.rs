@@ -25,9 +25,10 @@ pub fn server_version() -> (u32, u32) {
     })
 }
 
-pub(super) fn server_program() -> PathBuf {
+/// The program in `QUORUMLOCK_SERVER`, or else a Redis or Valkey server on the `PATH`.
+pub fn find_server() -> Option<PathBuf> {
     if let Some(program) = std::env::var_os("QUORUMLOCK_SERVER").filter(|value| !value.is_empty()) {
-        return program.into();
+        return Some(program.into());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let named = |name: &str| {
@@ -35,7 +36,11 @@ pub(super) fn server_program() -> PathBuf {
             .map(|dir| dir.join(name))
             .find(|p| p.is_file())
     };
-    named("redis-server").or_else(|| named("valkey-server")).unwrap_or_else(|| {
+    named("redis-server").or_else(|| named("valkey-server"))
+}
+
+pub(super) fn server_program() -> PathBuf {
+    find_server().unwrap_or_else(|| {
         panic!(
             "these tests need a real server: neither redis-server nor valkey-server is on the PATH. \
              Run scripts/test, or set QUORUMLOCK_SERVER to a server program"
