@@ -40,7 +40,7 @@ impl<S: Subscriber> Layer<S> for DriftWarning {
         let (mut node, mut rate) = (String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "node" => node = format!("{value:?}"),
-            // Only the warning of steady drift has this field, which is a signed percentage.
+            // This field has a sign only in the warning of steady drift, where it is a percentage.
             "at_least" => rate = format!("{value:?}"),
             _ => {}
         });
