@@ -371,6 +371,13 @@ fn invalid_set_is_refused_before_any_request() {
         (client.lock_all(["a", ""]), "resource"),
         (client.semaphore("s", 0), "permits = 0"),
         (client.semaphore("s", 1_001), "permits = 1001"),
+        (client.semaphore("s", 1_001), "limit the rate"),
+        (client.semaphore("s", 0), "at least one"),
+        (client.lock_all([""; 0]), "name what is to be locked"),
+        (
+            client.lock_all((0..1_001).map(|name| name.to_string())),
+            "use fewer locks",
+        ),
         (Lock::any([client.semaphore("s", 2)]), "another set"),
         (too_long(client.lock_all(["a", "b"])), "ttl"),
         (too_long(client.semaphore("s", 2)), "ttl"),

@@ -76,7 +76,11 @@ impl Lock {
     pub(crate) fn semaphore(core: &Arc<Core>, name: &[u8], permits: usize) -> Lock {
         if !(1..=MAX_LOCKS).contains(&permits) {
             let problem = "a semaphore has 1 to 1,000 permits";
-            let remedy = "for more, limit the rate instead of the number";
+            let remedy = if permits == 0 {
+                "give it at least one"
+            } else {
+                "for more, limit the rate instead of the number"
+            };
             let error = ConfigError::new(problem, remedy);
             let error = error.of("permits", &permits.to_string(), &Origin::Code);
             return Lock::of(Target::Invalid(error));
@@ -137,7 +141,12 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<LockPart>, u64), 
     parts.dedup_by(|(one, part), (other, kept)| one == other && part.has_same_terms(kept));
     if !(1..=MAX_LOCKS).contains(&parts.len()) {
         let (count, problem) = (parts.len().to_string(), "a set has 1 to 1,000 locks");
-        return wrong(&count, problem, "name what is to be locked");
+        let remedy = if parts.is_empty() {
+            "name what is to be locked"
+        } else {
+            "use fewer locks, such as one for each group of resources"
+        };
+        return wrong(&count, problem, remedy);
     }
     for pair in parts.windows(2) {
         if let [(one, part), (other, _)] = pair
