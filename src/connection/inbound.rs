@@ -178,7 +178,7 @@ impl Connection {
             Reply::Released { deleted, .. } => pending.on_confirmed(release, *deleted, now),
             Reply::Superseded => pending.on_confirmed(release, false, now),
             Reply::Failed(why) if is_transient(why) && release.until > now => {
-                pending.push(release, now)
+                pending.on_failed(release, now)
             }
             Reply::Failed(why) if why.kind() == FaultKind::Permission => {
                 pending.on_refused(release)

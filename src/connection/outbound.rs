@@ -104,12 +104,8 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self, id: RequestId, op: Op, now: Instant) {
-        if let (true, Some(key)) = (op.depends_on_data(), op.key()) {
-            // Pending releases of this key go first. Otherwise our old key would refuse the grant, or a late
-            // release would end a lease that we take over.
-            for release in self.pending_releases.take(key) {
-                self.channel.send_release(release, now);
-            }
+        for release in self.pending_releases.take_before(&op, now) {
+            self.channel.send_release(release, now);
         }
         self.on_use(now);
         if let Some(reply) = self.channel.send_request(id, op, now) {

@@ -2,11 +2,14 @@
 //!
 //! A confirmed release stays pending too while a *late grant* may undo it. That is a request on a connection that has
 //! ended, which a proxy may still deliver, without the release that was behind it.
+//!
+//! While the node answers releases with errors, they are repeated one at a time. Otherwise its load would grow with every
+//! lock that the client takes on the other nodes. The first release that succeeds lets all others follow.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{iter, mem};
 
 use crate::clock::Instant;
 use crate::proto::queue::QueueOp;
@@ -18,13 +21,17 @@ type Slot = (Instant, u64);
 /// The pending releases of one node.
 #[derive(Debug, Default)]
 pub(super) struct PendingReleases {
-    by_key: HashMap<Arc<[u8]>, (Slot, Vec<PendingRelease>)>,
+    by_key: HashMap<Arc<[u8]>, (Slot, VecDeque<PendingRelease>)>,
     queue: BTreeMap<Slot, Arc<[u8]>>,
     last_serial: u64,
     /// Until when each owner may get a late grant. Owners are in their shared form, since a holder may become a reader.
     late_grants: HashMap<OwnerToken, Instant>,
     /// The latest releases that the node has refused permanently. They are not sent again, but `close` reports them.
     refused: VecDeque<PendingRelease>,
+    /// While the node fails releases: the earliest time for the next repetition.
+    next_trial: Option<Instant>,
+    /// The latest due time of a release whose caller has no reply yet. The queue is not held back up to there.
+    awaited_until: Instant,
 }
 
 /// The bounds of the time for which a late grant is expected. Linux retransmits at least every two minutes.
@@ -46,16 +53,25 @@ impl PendingReleases {
         self.schedule(release, now.after(RETRY_DELAY));
     }
 
+    /// The node has answered a release with a transient error.
+    pub(super) fn on_failed(&mut self, release: PendingRelease, now: Instant) {
+        self.next_trial.get_or_insert(now);
+        self.push(release, now);
+    }
+
     fn schedule(&mut self, mut release: PendingRelease, due: Instant) {
         if let Some(until) = self.late_grant(&release) {
             // The key's TTL begins only when the grant arrives.
             release.until = release.until.max(until);
         }
+        if release.id.is_some() {
+            self.awaited_until = self.awaited_until.max(due);
+        }
         self.last_serial += 1;
         let (key, new_slot) = (Arc::clone(&release.key), (due, self.last_serial));
         let entry = self.by_key.entry(Arc::clone(&key));
-        let (slot, releases) = entry.or_insert((new_slot, Vec::new()));
-        releases.push(release);
+        let (slot, releases) = entry.or_insert((new_slot, VecDeque::new()));
+        releases.push_back(release);
         if new_slot <= *slot {
             self.queue.remove(&mem::replace(slot, new_slot));
             self.queue.insert(new_slot, key);
@@ -85,6 +101,7 @@ impl PendingReleases {
         found_key: bool,
         now: Instant,
     ) {
+        self.next_trial = None;
         let is_first = !mem::replace(&mut release.is_confirmed, true);
         if is_first && !found_key && release.until > now {
             self.push(release, now);
@@ -120,20 +137,49 @@ impl PendingReleases {
         self.all().any(|release| !release.is_confirmed)
     }
 
-    /// Removes the releases of one key, which must be sent before its next grant.
-    pub(super) fn take(&mut self, key: &[u8]) -> Vec<PendingRelease> {
+    /// Removes the releases that must be sent before `op`. Otherwise our old key would refuse a grant or look like a
+    /// holder's, or a late release would end a lease that we take over.
+    ///
+    /// Only the last case concerns safety. In the others a failing node gets a single release, since a busy lock has
+    /// hundreds. If the node has just recovered, a grant that our old key refuses is repeated behind the rest.
+    pub(super) fn take_before(&mut self, op: &Op, now: Instant) -> Vec<PendingRelease> {
+        let Some(key) = op
+            .key()
+            .filter(|_| op.depends_on_data() || op.peek().is_some())
+        else {
+            return Vec::new();
+        };
+        if self.next_trial.is_some() && !matches!(op, Op::Extend { .. }) {
+            return Vec::from_iter(self.take_one(key, now));
+        }
+        self.take(key)
+    }
+
+    /// Removes the first release of `key` that is still of use.
+    fn take_one(&mut self, key: &[u8], now: Instant) -> Option<PendingRelease> {
+        let (_, releases) = self.by_key.get_mut(key)?;
+        let first = iter::from_fn(|| releases.pop_front())
+            .find(|release| release.until > now || release.id.is_some());
+        if releases.is_empty() {
+            self.take(key);
+        }
+        first
+    }
+
+    fn take(&mut self, key: &[u8]) -> Vec<PendingRelease> {
         // An empty map would still hash the key, for every grant.
         if !self.by_key.is_empty()
             && let Some((slot, releases)) = self.by_key.remove(key)
         {
             self.queue.remove(&slot);
-            return releases;
+            return releases.into();
         }
         Vec::new()
     }
 
     /// Lets all queued releases be sent without the retry delay. Called when a new connection is ready.
     pub(super) fn start(&mut self, now: Instant) {
+        self.next_trial = None;
         for key in self.queue.split_off(&(now, u64::MAX)).into_values() {
             for release in self.take(&key) {
                 self.schedule(release, now);
@@ -143,14 +189,33 @@ impl PendingReleases {
 
     /// When [`PendingReleases::next`] has something to return.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.queue.first_key_value().map(|((due, _), _)| *due)
+        let (&(due, _), _) = self.queue.first_key_value()?;
+        Some(self.trial_for(due).map_or(due, |trial| trial.max(due)))
     }
 
-    /// Removes and returns the releases of the oldest key, if it is time to send them.
+    /// The time until which a failing node holds back the releases that are `due`.
+    fn trial_for(&self, due: Instant) -> Option<Instant> {
+        self.next_trial.filter(|_| due > self.awaited_until)
+    }
+
+    /// Removes and returns the releases of the oldest key, if it is time to send them. A failing node gets one of them.
     pub(super) fn next(&mut self, now: Instant) -> Option<Vec<PendingRelease>> {
         self.due().filter(|&due| due <= now)?;
-        let (_, key) = self.queue.pop_first()?;
-        Some(self.take(&key))
+        let ((due, _), key) = self.queue.pop_first()?;
+        if self.trial_for(due).is_none() {
+            return Some(self.take(&key));
+        }
+        let trial = self.take_one(&key, now);
+        if trial.is_some() {
+            self.next_trial = Some(now.after(RETRY_DELAY));
+        }
+        // The fault may be this key's alone, so the other keys come next.
+        if let Some((slot, _)) = self.by_key.get_mut(&key) {
+            self.last_serial += 1;
+            *slot = (now, self.last_serial);
+            self.queue.insert(*slot, key);
+        }
+        Some(Vec::from_iter(trial))
     }
 
     /// Drops releases whose keys have expired, so that a node which never returns costs no memory. Leases differ

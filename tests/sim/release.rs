@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumlock::Loss;
 use quorumlock::testing::world::World;
+use quorumlock::{FaultKind, Loss};
 
 use crate::common::{JOB, acquire, assert_clean, finish, ms, process, run, settings, world};
 
@@ -118,4 +118,75 @@ fn max_hold_of_one_millisecond_leaves_no_key() {
     run(&world, ms(100));
     assert_eq!(held.unwrap().loss(), Some(Loss::MaxHold));
     assert_clean(&world, "after the hold");
+}
+
+/// A service takes many locks, or one lock many times, while a node answers every command with an error.
+#[test]
+fn failing_node_is_not_flooded_with_releases() {
+    for names in [200, 1] {
+        let world = world(3);
+        let (me, client) = process(&world, TTL);
+        world.server(0).fail_with(FaultKind::Busy);
+        let before = world.server(0).served();
+        for number in 0..200 {
+            let call = world.spawn(
+                me,
+                client
+                    .lock(format!("order {}", number % names))
+                    .try_acquire(),
+            );
+            drop(finish(&world, &call, TRIP).unwrap());
+            run(&world, ms(20));
+        }
+        run(&world, TTL * 2);
+        let each = (world.server(0).served() - before) / 200;
+        assert!(
+            each <= 8,
+            "{each} commands for each lock, with {names} names"
+        );
+    }
+}
+
+/// The pace of a failing node's releases ends with the first that succeeds.
+#[test]
+fn recovered_node_gets_all_releases_at_once() {
+    let world = world(1);
+    let (me, client) = process(&world, TTL);
+    let names: Vec<_> = (0..50).map(|number| format!("order {number}")).collect();
+    let guard = finish(
+        &world,
+        &world.spawn(me, client.lock_all(&names).acquire()),
+        TTL,
+    );
+    world.server(0).fail_with(FaultKind::Busy);
+    drop(guard.unwrap());
+    run(&world, ms(1_000));
+    world.server(0).heal();
+    run(&world, ms(100) + TRIP * 3);
+    assert!(names.iter().all(|name| world.cluster().copies(name) == 0));
+}
+
+/// Only one of the lock's pending releases has a key to delete, and it may be anywhere among them.
+#[test]
+fn own_key_refuses_no_try_after_recovery() {
+    for failed_tries in 0..8 {
+        let world = world(1);
+        let me = process(&world, TTL);
+        let try_once = || {
+            finish(
+                &world,
+                &world.spawn(me.0, me.1.lock(JOB).try_acquire()),
+                TTL,
+            )
+        };
+        let guard = try_once().unwrap();
+        world.server(0).fail_with(FaultKind::Busy);
+        drop(guard);
+        for _ in 0..failed_tries {
+            try_once().unwrap_err();
+        }
+        run(&world, TRIP);
+        world.server(0).heal();
+        assert!(try_once().is_ok(), "after {failed_tries} tries");
+    }
 }
