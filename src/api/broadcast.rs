@@ -108,17 +108,6 @@ impl Broadcaster {
         self.gather(op, Patience::Unlimited).confirmations(enough)
     }
 
-    /// Sends `op` to every node, and returns each node's reply. Once a quorum has answered, the remaining nodes have
-    /// one more `node_timeout` before they count as timed out.
-    pub(crate) async fn read(&self, op: &AdminOp) -> Vec<NodeReply> {
-        let replies = self
-            .gather(op, Patience::AfterQuorum)
-            .until(|_| false)
-            .await;
-        let or_timeout = |reply: Option<_>| reply.unwrap_or(Err(FaultKind::Timeout.into()));
-        replies.into_iter().map(or_timeout).collect()
-    }
-
     /// The state of each node, or nothing if the client's thread has ended.
     pub(crate) async fn statuses(&self) -> Vec<NodeStatus> {
         let (reply, statuses) = oneshot::channel();

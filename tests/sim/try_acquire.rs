@@ -80,3 +80,56 @@ fn only_first_try_waits_for_a_hung_node_if_other_nodes_deny_permission() {
         drop(guard);
     }
 }
+
+/// The reads that confirm or name a holder end as soon as a majority has shown it.
+#[test]
+fn skip_does_not_wait_for_a_hung_node() {
+    for kind in ["lock", "set", "pool", "job", "name"] {
+        let world = world(5);
+        let _guard = acquire(&world, &process(&world, TTL));
+        let (me, client) = process(&world, TTL);
+        world.server(0).hang();
+        let lock = match kind {
+            "set" => client.lock_all(["free", JOB]),
+            "pool" => quorumlock::Lock::any([client.lock(JOB)]),
+            _ => client.lock(JOB),
+        };
+        let lock = lock.wait(ms(0));
+        let is_skipped = world.spawn(me, async move {
+            match kind {
+                "name" => client
+                    .holder_status(JOB.as_bytes())
+                    .await
+                    .unwrap()
+                    .state
+                    .is_held(),
+                "job" => lock
+                    .once_per(TTL * 100)
+                    .start()
+                    .await
+                    .is_err_and(|error| error.is_contended()),
+                _ => lock
+                    .acquire_unless_held()
+                    .await
+                    .is_err_and(|error| error.is_contended()),
+            }
+        });
+        assert!(finish(&world, &is_skipped, NODE_TIMEOUT * 2 / 3), "{kind}");
+    }
+}
+
+/// The holder's majority includes the slowest node.
+#[test]
+fn skip_waits_for_the_node_that_decides() {
+    let world = world(3);
+    let _guard = acquire(&world, &process(&world, TTL));
+    let (me, client) = process(&world, TTL);
+    world.server(0).delete(JOB);
+    world.server(2).latency(ms(20), ms(20));
+    let call = world.spawn(me, client.lock(JOB).wait(ms(0)).acquire_unless_held());
+    assert!(
+        finish(&world, &call, NODE_TIMEOUT)
+            .unwrap_err()
+            .is_contended()
+    );
+}

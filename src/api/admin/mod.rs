@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::future::{join_all, join3};
 use sha1_smol::Sha1;
 
-use crate::api::broadcast::{Broadcaster, key_state};
+use crate::api::broadcast::{Broadcaster, Patience, key_state};
 use crate::api::client::Client;
 use crate::api::jobs::last_run;
 use crate::api::refusal::refused;
@@ -106,7 +106,34 @@ impl Client {
         let mark = AdminOp::ReadRecord(done_key(&self.lock(resource).single("status")?.key));
         let marks = self.all(|node| self.ask(node, mark.clone()));
         let (keys, marks, waiting) = join3(keys, marks, self.waiting(resource)).await;
-        let keys = keys?;
+        Ok(Status {
+            last_run: last_run(&marks),
+            waiting,
+            ..self.status_from(resource, keys?).await
+        })
+    }
+
+    /// For the command, which names the holder after a refusal. Like [`Client::status`], but it may return as soon as a
+    /// majority agrees, without `last_run`, `waiting` and the other nodes' keys.
+    #[doc(hidden)]
+    pub async fn holder_status(&self, resource: &[u8]) -> Result<Status, ConfigError> {
+        check_resource(resource).map_err(refused)?;
+        let Ok(nodes) = Broadcaster::start(self.core()) else {
+            return self.status(resource).await;
+        };
+        let key = key::lock_key(&self.core().settings().prefix, resource);
+        let replies = read_until_settled(&nodes, key).await;
+        let was_settled = verdict::is_settled(&replies);
+        let keys = self.discount_restarted(replies).await;
+        if was_settled && !verdict::is_settled(&keys) {
+            // The majority included a node that may have lost the key.
+            return self.status(resource).await;
+        }
+        Ok(self.status_from(resource, keys).await)
+    }
+
+    /// The status that follows from a lock's keys, and from the clients' reports on the nodes that have answered.
+    async fn status_from(&self, resource: &[u8], keys: Vec<KeyState>) -> Status {
         let (state, settings) = (verdict::judge(&keys), self.core().settings());
         let limit = settings.lease_limit(false);
         let exceeded_max_ttl = limit.filter(|limit| state.left() > Some(*limit));
@@ -118,14 +145,14 @@ impl Client {
             holder: ClientInfo::from_label(&keys),
             readers: Vec::new(),
             waiters: Vec::new(),
-            last_run: last_run(&marks),
-            waiting,
+            last_run: None,
+            waiting: None,
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
             nodes: self.named(keys),
         };
-        Ok(self.name_clients(status).await)
+        self.name_clients(status).await
     }
 
     /// Returns the number of clients in the lock's queue. Each client normally queues on a quorum of nodes, so the
@@ -158,9 +185,15 @@ impl Client {
         check_resource(resource).map_err(refused)?;
         let admin_op = admin_op(key::lock_key(&self.core().settings().prefix, resource));
         let answers = self.all(|node| self.ask(node, admin_op.clone())).await;
-        let answers = answers.into_iter().zip(self.restart_faults().await);
-        let key = |(answer, why)| verdict::discount_restarted(key_state(answer), why);
-        Ok(answers.map(key).collect())
+        let keys = answers.into_iter().map(key_state).collect();
+        Ok(self.discount_restarted(keys).await)
+    }
+
+    async fn discount_restarted(&self, keys: Vec<KeyState>) -> Vec<KeyState> {
+        let faults = self.restart_faults().await;
+        let keys = keys.into_iter().zip(faults);
+        keys.map(|(key, why)| verdict::discount_restarted(key, why))
+            .collect()
     }
 
     /// Returns a fault for each node that restarted recently, and so may have forgotten a lock.
@@ -224,4 +257,17 @@ impl Client {
         let digest = Sha1::from(names.join("\n") + "\n").digest();
         digest.to_string().chars().take(8).collect()
     }
+}
+
+/// Reads the key of a lock until the replies settle its state. The nodes that have not answered by then count as timed
+/// out.
+pub(super) async fn read_until_settled(nodes: &Broadcaster, key: Vec<u8>) -> Vec<KeyState> {
+    let mut keys = vec![KeyState::Failed(FaultKind::Timeout.into()); nodes.names.len()];
+    let mut replies = nodes.gather(&AdminOp::Read(vec![key]), Patience::AfterQuorum);
+    while !verdict::is_settled(&keys)
+        && let Some((node, reply)) = replies.next().await
+    {
+        keys[node] = key_state(reply);
+    }
+    keys
 }

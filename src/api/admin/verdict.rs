@@ -249,6 +249,12 @@ pub(in crate::api) fn is_reserved<'a>(keys: impl ExactSizeIterator<Item = &'a Ke
     reservations.count() > spare
 }
 
+/// Whether `keys` show that the lock is held, reserved or free, whatever the nodes without an answer have.
+pub(super) fn is_settled(keys: &[KeyState]) -> bool {
+    let absent = keys.iter().filter(|key| **key == KeyState::Absent).count();
+    judge(keys).is_held() || is_reserved(keys.iter()) || absent >= Quorum::of(keys.len()).needed()
+}
+
 /// Returns each node's label of the owner that has a quorum, including default labels.
 pub(super) fn labels(keys: &[KeyState]) -> impl Iterator<Item = &str> {
     let holder = judge(keys).owner();

@@ -16,7 +16,7 @@ use super::done_mark::{DoneMark, MAX_TIME, millis, since_epoch};
 use super::schedule::{Call, Schedule};
 use super::skip::{JobOutcome, Skip, SkipReason};
 use super::store_time::Moment;
-use super::tick::{RETRY_DELAY, Tick, pause, still_held};
+use super::tick::{RETRY_DELAY, Reading, Tick, pause, still_held};
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Guard, Held};
 use crate::api::lock::Lock;
@@ -335,7 +335,7 @@ impl Job {
             Err(error) if error.is_contended() => {
                 // The lock can outlast the run: it may have `at_least`, or its release may have failed.
                 let (tick, nodes) = self.connect()?;
-                let reading = tick.read(&nodes).await;
+                let reading = tick.read(&nodes, |_| true).await;
                 let skip = reading.and_then(|reading| reading.call.decide(&reading.last).err());
                 return skip.map(JobStart::Skipped).ok_or(error.into());
             }
@@ -372,8 +372,8 @@ impl Job {
             let retry = Retry::doubling(RETRY_DELAY, Duration::MAX, Jitter::None);
             let mut retries = Retries::new(&tick.resource.core, retry, nodes.node_timeout * 3);
             loop {
-                let reading = tick.read(&nodes).await;
-                if reading.is_some_and(|it| it.call.has_started(&it.last)) {
+                let reading = tick.read(&nodes, Reading::has_started).await;
+                if reading.as_ref().is_some_and(Reading::has_started) {
                     return Ok(true);
                 }
                 if !retries.pause().await? {
@@ -399,8 +399,12 @@ impl Job {
     async fn known_skip(&self) -> Result<Option<Skip>, JobError> {
         let (tick, nodes) = self.connect()?;
         // Skip without the lock only if all nodes that answered have the same mark. Otherwise the caller must take the
-        // lock, so that `decide` can copy the mark to the nodes that lack it.
-        let reading = tick.read(&nodes).await.filter(|it| it.is_replicated);
+        // lock, so that `decide` can copy the mark to the nodes that lack it. So once a quorum shows that the run is due,
+        // no further reply can lead to a skip.
+        let reading = tick
+            .read(&nodes, Reading::is_due)
+            .await
+            .filter(|it| it.is_replicated);
         Ok(reading.and_then(|it| it.call.decide(&it.last).err()))
     }
 
@@ -443,7 +447,7 @@ impl Job {
         tick.owner(guard).await?;
         let mut retries = tick.retries();
         let reading = loop {
-            if let Some(reading) = tick.read(&nodes).await {
+            if let Some(reading) = tick.read(&nodes, |_| false).await {
                 break reading;
             }
             pause(&mut retries, guard, JobError::Unavailable).await?;

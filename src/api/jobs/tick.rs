@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join;
-
 use super::calendar::Calendar;
 use super::done_mark::{DoneMark, MAX_TIME, millis, record_of};
 use super::schedule::{Call, Schedule};
 use super::store_time::Moment;
-use crate::api::broadcast::{Broadcaster, NodeReply};
+use crate::api::broadcast::{Broadcaster, NodeReply, Patience};
 use crate::api::guard::Guard;
 use crate::api::lock::Resource;
 use crate::api::refusal::refused;
@@ -17,7 +15,7 @@ use crate::api::retries::Retries;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ConfigError, JobError, Origin};
 use crate::proto::record::{RecordWrite, done_key};
-use crate::proto::{AdminOp, OwnerToken};
+use crate::proto::{AdminOp, FaultKind, OwnerToken};
 use crate::quorum::{Jitter, Retry};
 
 /// The pause between two attempts to read or write the mark.
@@ -49,6 +47,16 @@ pub(super) struct Reading {
     pub(super) call: Call,
 }
 
+impl Reading {
+    pub(super) fn is_due(&self) -> bool {
+        self.call.decide(&self.last).is_ok()
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.call.has_started(&self.last)
+    }
+}
+
 impl Tick {
     /// Paces the attempts to read or write the mark, for one TTL at most.
     pub(super) fn retries(&self) -> Retries<'_> {
@@ -71,9 +79,33 @@ impl Tick {
     }
 
     /// Reads the done mark and the store's time. Returns `None` if a quorum cannot establish both.
-    pub(super) async fn read(&self, nodes: &Broadcaster) -> Option<Reading> {
+    ///
+    /// Once a quorum has answered, the other nodes have one more `node_timeout`, unless the reading already `suffices`.
+    pub(super) async fn read(
+        &self,
+        nodes: &Broadcaster,
+        suffices: fn(&Reading) -> bool,
+    ) -> Option<Reading> {
         let op = AdminOp::ReadRecord(done_key(&self.resource.key));
-        let (replies, fired) = join(nodes.read(&op), self.fired_on_store(nodes)).await;
+        let mut pending = nodes.gather(&op, Patience::AfterQuorum);
+        let fired = self.fired_on_store(nodes).await?;
+        let mut replies = vec![Err(FaultKind::Timeout.into()); nodes.names.len()];
+        while let Some((node, reply)) = pending.next().await {
+            replies[node] = reply;
+            let reading = self.evaluate(nodes, &replies, fired).await;
+            if reading.as_ref().is_some_and(suffices) {
+                return reading;
+            }
+        }
+        self.evaluate(nodes, &replies, fired).await
+    }
+
+    async fn evaluate(
+        &self,
+        nodes: &Broadcaster,
+        replies: &[NodeReply],
+        fired: u64,
+    ) -> Option<Reading> {
         // A node that has just restarted may have lost the mark, so a reply without a mark from that node does not
         // count towards the quorum.
         let counts = |(reply, restarted): &(&NodeReply, Option<_>)| {
@@ -83,12 +115,11 @@ impl Tick {
         if votes.filter(counts).count() < nodes.quorum().needed() {
             return None;
         }
-        let fired = fired?;
         let latest = replies.iter().filter_map(record_of).max();
         let mut answered = replies.iter().filter(|reply| reply.is_ok());
         Some(Reading {
             is_replicated: answered.all(|reply| record_of(reply) == latest),
-            last: DoneMark::latest(&replies).unwrap_or_default(),
+            last: DoneMark::latest(replies).unwrap_or_default(),
             call: Call {
                 schedule: self.schedule,
                 schedule_id: self.schedule_id,

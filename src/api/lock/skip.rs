@@ -8,15 +8,15 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::stream::{FuturesUnordered, TryStreamExt};
 
 use super::{Lock, LockPart, Target};
-use crate::api::admin::verdict;
-use crate::api::broadcast::{Broadcaster, key_state};
+use crate::api::admin::{read_until_settled, verdict};
+use crate::api::broadcast::Broadcaster;
 use crate::api::guard::Guard;
 use crate::api::retries::Retries;
 use crate::error::{AcquireError, Headline};
-use crate::proto::{AdminOp, Fault, key};
+use crate::proto::{Fault, key};
 use crate::quorum::{Jitter, Retry};
 
 /// How a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
@@ -50,7 +50,7 @@ impl Lock {
     /// As for [`Lock::acquire`].
     ///
     /// # Round trips
-    /// Those of [`Lock::acquire`], and one more after a refusal.
+    /// Those of [`Lock::acquire`], and one more after a refusal. That one ends as soon as a majority shows the holder.
     ///
     /// # Examples
     ///
@@ -110,11 +110,15 @@ impl Lock {
     /// Whether a read confirms that holders block this lock: any lock of a set is held, or every lock of a pool is
     /// held.
     async fn has_holder(&self) -> Result<bool, AcquireError> {
-        let held = try_join_all(self.parts().iter().map(is_held)).await?;
-        Ok(match self.target {
-            Target::Any(_) => !held.contains(&false),
-            _ => held.contains(&true),
-        })
+        let is_pool = matches!(self.target, Target::Any(_));
+        let mut reads: FuturesUnordered<_> = self.parts().iter().map(is_held).collect();
+        while let Some(is_held) = reads.try_next().await? {
+            // One held lock decides for a set, and one without a holder for a pool.
+            if is_held != is_pool {
+                return Ok(is_held);
+            }
+        }
+        Ok(is_pool)
     }
 }
 
@@ -138,8 +142,7 @@ async fn await_lookups(part: &LockPart) -> Result<bool, AcquireError> {
 async fn is_held(part: &LockPart) -> Result<bool, AcquireError> {
     let key = key::lock_key(&part.core.settings().prefix, &part.resource);
     let nodes = Broadcaster::start(&part.core)?;
-    let replies = nodes.read(&AdminOp::Read(vec![key])).await;
-    let keys: Vec<_> = replies.into_iter().map(key_state).collect();
+    let keys = read_until_settled(&nodes, key).await;
     // A lock that is reserved for the next waiting client counts as held, because that client is about to take it.
     Ok(verdict::judge(&keys).is_held() || verdict::is_reserved(keys.iter()))
 }

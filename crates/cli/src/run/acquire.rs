@@ -135,7 +135,7 @@ async fn progress_line(plan: &Plan<'_>, waited: Duration) -> String {
 async fn blocking_lock(plan: &Plan<'_>) -> Option<Status> {
     let mut last = None;
     for part in plan.parts() {
-        let status = plan.client.status(&part).await.ok()?;
+        let status = plan.client.holder_status(&part).await.ok()?;
         let held = status.state.is_held();
         last = Some(status);
         if held {
