@@ -4,6 +4,7 @@ mod bare;
 mod crowds;
 mod handovers;
 mod memory;
+mod refusals;
 mod tries;
 
 use harness::library::Library;
@@ -14,6 +15,7 @@ fn main() {
         // These parts print the rows of one table, which the first of them begins.
         ("tries", tries::run),
         ("semaphore", crowds::semaphore),
+        ("refusals", refusals::run),
         ("growth", crowds::growth),
         ("memory", || memory::run(Library::Today)),
         ("released-memory", || memory::run(Library::Released)),

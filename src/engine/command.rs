@@ -113,6 +113,8 @@ pub(crate) enum Command {
     Unwatch(Arc<Signal>),
     /// Reports the state of the nodes, without contacting them.
     Nodes(oneshot::Sender<Vec<NodeStatus>>),
+    /// Reads which of several locks are taken.
+    Survey(super::Survey),
     /// Sends an operator's request to one node.
     Query {
         node: usize,

@@ -19,6 +19,7 @@
 //! | [`outages`] | whether a quorum can grant, for the callers that fail open |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`renewals`] | the rounds that renew a ticket, and have no entry |
+//! | [`surveys`] | the reads that show which locks of a pool are taken |
 //! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`announcer`] | the client's entry in the nodes' record of shared settings |
 //! | [`reporter`] | what the client publishes about itself for operators |
@@ -63,6 +64,7 @@ mod reporter;
 mod scheduler;
 mod shutdown;
 mod spec;
+mod surveys;
 mod table;
 mod timers;
 mod waiters;
@@ -96,6 +98,8 @@ use renewals::Renewals;
 use reporter::Reporter;
 use scheduler::Job;
 pub(crate) use spec::{EngineConfig, ReporterConfig, Spec, Terms};
+pub(crate) use surveys::Survey;
+use surveys::Surveys;
 use table::LockTable;
 use wake::{answer, drop_reply};
 pub(crate) use watchers::Signal;
@@ -113,6 +117,7 @@ pub(crate) struct Engine {
     /// The deadlines of callers that have passed and are left for the next steps, earliest first.
     passed_deadlines: VecDeque<(Instant, WaiterId)>,
     renewals: Renewals,
+    surveys: Surveys,
     alarms: Alarms,
     watchers: Watchers,
     announcer: Option<Announcer>,
@@ -130,6 +135,7 @@ impl Engine {
             queries: FastMap::default(),
             passed_deadlines: VecDeque::new(),
             renewals: Renewals::default(),
+            surveys: Surveys::default(),
             alarms: Alarms::default(),
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
@@ -193,6 +199,10 @@ impl Engine {
             Command::Forced { key, owner } => self.with_key(&key, now, |lock| {
                 lock.on_deleted(|own| own.head() == owner.head, now);
             }),
+            Command::Survey(survey) => {
+                self.send_queued_releases(now);
+                self.surveys.push(survey);
+            }
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
             Command::Watch(signal) => self.watchers.add(signal, &mut self.common),
             Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.common),
@@ -274,6 +284,7 @@ impl Engine {
                 self.common.scheduler.skipped(job.class());
             }
         }
+        self.surveys.start(&mut self.common, now);
         if self.common.waiters.len() > 0 {
             self.common.nodes.report_wait(&mut self.common.outbox, now);
         }
@@ -327,6 +338,7 @@ impl Engine {
             }
         }
         self.renewals.handle_timeout(&mut self.common, now);
+        self.surveys.handle_timeout(self.common.quorum, now);
         self.alarms.fire(now);
         let CommonState { nodes, outbox, .. } = &mut self.common;
         nodes.suspend_jumped_clocks(outbox, now);
@@ -352,6 +364,7 @@ impl Engine {
             self.common.timers.next(),
             self.passed_deadlines.front().map(|(at, _)| *at),
             self.renewals.next_timeout(),
+            self.surveys.next_timeout(),
             self.alarms.next(),
             self.reporter.as_ref().and_then(Reporter::next_timeout),
             self.common.scheduler.resume_at(),
@@ -559,13 +572,17 @@ impl Engine {
         }
     }
 
-    fn query(&mut self, node: usize, op: AdminOp, reply: oneshot::Sender<Reply>, now: Instant) {
-        // Queued releases are sent before the query, so that the query never reports a lock as held after the caller
-        // has released it (P2). The exception is a client that already has the largest number of jobs in flight.
-        while op.is_about_locks()
-            && let Some(id) = self.common.scheduler.next_release()
-        {
+    /// Called before a read, so that it never reports a lock as held after the caller has released it (P2). The exception
+    /// is a client that already has the largest number of jobs in flight.
+    fn send_queued_releases(&mut self, now: Instant) {
+        while let Some(id) = self.common.scheduler.next_release() {
             self.with_lock(id, now, |lock| lock.send_release(now));
+        }
+    }
+
+    fn query(&mut self, node: usize, op: AdminOp, reply: oneshot::Sender<Reply>, now: Instant) {
+        if op.is_about_locks() {
+            self.send_queued_releases(now);
         }
         let id = self.common.outbox.new_id(LockId::NONE);
         self.queries.insert(id, reply);
@@ -636,6 +653,8 @@ impl Engine {
         } else if let Some(query) = self.queries.remove(&id) {
             answer(query, reply);
         } else {
+            self.surveys
+                .on_reply(node, id, &reply, self.common.quorum, now);
             self.renewals
                 .on_reply(node, id, reply, &mut self.common, now);
         }

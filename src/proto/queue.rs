@@ -92,6 +92,11 @@ pub(crate) enum Peek {
     Presence,
 }
 
+impl super::Reply {
+    /// A peek has found the key, but not when it expires.
+    pub(crate) const PRESENT: Self = Self::Expires(Duration::MAX);
+}
+
 impl Op {
     pub(crate) fn peek(&self) -> Option<Peek> {
         match self {

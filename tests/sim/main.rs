@@ -63,6 +63,7 @@ mod moved_names;
 mod new_client;
 mod new_set;
 mod outages;
+mod permit_search;
 mod plots;
 mod polling;
 mod queue;

@@ -95,9 +95,8 @@ impl Lock {
     ///
     /// # Round trips
     /// As for [`Lock::acquire`]. Under `fencing = false` it takes two if another client holds the lock, to learn its
-    /// remaining time. A semaphore or [`Lock::any`] requests twice as many locks in each batch as in the previous one,
-    /// which makes twenty round trips if all of a thousand permits are held. A set with some free locks and one held
-    /// lock takes three.
+    /// remaining time. A full semaphore refuses in at most eight, since it reads most of its permits instead of requesting
+    /// them. So does a [`Lock::any`] of one client's locks. A set with some free locks and one held lock takes three.
     ///
     /// # Examples
     ///

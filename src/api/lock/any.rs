@@ -5,6 +5,9 @@
 //!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
 //! ```
 //!
+//! A sweep tries only its first few locks unseen. It reads the others, and tries those that are not taken. So a full pool
+//! refuses in a few round trips, whatever its size.
+//!
 //! Each caller costs a constant amount of work and memory, because the callers of a client share the work that involves
 //! every lock. Only a few callers at a time sweep the pool (try all of its locks), and the other callers reuse the
 //! result. The [`Queue`] keeps one pending request for each lock, however many callers wait.
@@ -39,6 +42,13 @@ use queue::Queue;
 /// How many callers of a client may sweep one pool (try all of its locks) at a time. This bounds the requests that many
 /// concurrent callers can queue for the client's thread, which must also extend the held locks in time.
 const MAX_SWEEPS: usize = 16;
+
+/// The most locks that a sweep tries without reading them first. While many locks are free, a read would only delay it.
+const MAX_UNREAD: usize = 6;
+
+/// The factor by which the groups of a sweep grow. Reading a group that has a free lock costs a command for each of its
+/// locks, so a sweep does not read a large pool at once. A try costs about this many times as much as a read.
+const GROWTH: usize = 5;
 
 /// The index of the lock that was granted, and the grant.
 type Outcome = Result<(usize, Acquired), AcquireError>;
@@ -197,13 +207,20 @@ impl Search {
             return Err(error.clone());
         }
         let number = self.sweeps.fetch_add(1, Ordering::SeqCst);
-        let mut found = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
-        if found.is_none() && is_try && refusal.is_retryable() {
-            // A single try sweeps a second time. Concurrent callers may have been granted several locks each, and have
-            // since released all but one.
-            found = self.sweep(limit, is_try, None, &mut refusal).await?;
+        let mut swept = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
+        // A single try sweeps a second time. Concurrent callers may have been granted several locks each, and have since
+        // released all but one.
+        if !matches!(swept, Swept::Granted(_)) && is_try && refusal.is_retryable() {
+            swept = self.sweep(limit, true, None, &mut refusal).await?;
         }
-        if found.is_none() && !refusal.is_retryable() {
+        // A read shows a single moment. If rivals were still taking locks then, their surplus comes back later.
+        if matches!(swept, Swept::Outrun) && limit.has_passed() && limit.ends_with_try() {
+            swept = self.sweep(limit, true, None, &mut refusal).await?;
+        }
+        if let Swept::Granted(grant) = swept {
+            return Ok(grant);
+        }
+        if !refusal.is_retryable() {
             // The nodes rejected every lock that the sweep tried. But the sweep skips locks that this client holds, and
             // those will be free later. Try all locks, so that a held one makes the error retryable.
             let all: Vec<usize> = (0..self.request.pool.parts.len()).collect();
@@ -212,44 +229,72 @@ impl Search {
                 Err(error) => refusal.add(error)?,
             }
         }
-        found.ok_or_else(|| {
-            let error = refusal.into_error();
-            // Share the error only if it is also valid for a single try. A caller that can still wait skips the locks
-            // that other clients are queued for, whereas a single try must request them.
-            if is_try || !error.is_retryable() {
-                *lock(&self.failed_sweep) = Some((number, error.clone()));
-            }
-            error
-        })
+        let error = refusal.into_error();
+        // Share the error only if it is also valid for a single try. A caller that can still wait skips the locks
+        // that other clients are queued for, whereas a single try must request them.
+        if is_try || !error.is_retryable() {
+            *lock(&self.failed_sweep) = Some((number, error.clone()));
+        }
+        Err(error)
     }
 
-    /// Tries two locks, then four others, and so on, in random order so that clients rarely collide.
+    /// Goes through the locks in growing groups, in random order so that clients rarely collide. It tries a group's locks
+    /// that may be free in doubling batches.
+    ///
+    /// `tried` is the caller's first guess. Without it this is a second sweep, which expects a full pool and reads it at
+    /// once.
     async fn sweep(
         &self,
         limit: &Deadline,
         is_try: bool,
         tried: Option<usize>,
         refusal: &mut Refusal,
-    ) -> Result<Option<(usize, Acquired)>, AcquireError> {
+    ) -> Result<Swept, AcquireError> {
         let pool = &self.request.pool;
-        let mut is_last = is_try;
-        let (mut order, mut count) = (pool.candidates(tried), 2);
+        let (all, can_read) = (pool.parts.len(), pool.has_one_client());
+        let (mut is_last, mut was_outrun) = (is_try, false);
+        let mut group_size = if tried.is_some() && can_read {
+            MAX_UNREAD
+        } else {
+            all
+        };
+        let (mut order, mut group, mut count) = (pool.candidates(tried), Vec::new(), 2);
         loop {
             if !is_last && limit.has_passed() {
                 // The deadline passed during the sweep. Make one last try of all locks, including those that were
                 // skipped because other clients are queued for them.
-                (is_last, order, count) = (true, pool.candidates(None), pool.parts.len());
+                (is_last, order, group_size) = (true, pool.candidates(None), all);
+                group.clear();
             }
-            let batch: Vec<usize> = order.by_ref().take(count).collect();
-            if batch.is_empty() {
-                return Ok(None);
+            if group.is_empty() {
+                group.extend(order.by_ref().take(group_size));
+                if group.is_empty() {
+                    return Ok(if was_outrun {
+                        Swept::Outrun
+                    } else {
+                        Swept::Refused
+                    });
+                }
+                if can_read && group.len() > MAX_UNREAD {
+                    let open = pool.survey(&group).await?;
+                    // A failed read leaves most locks open, and says nothing about rivals.
+                    was_outrun = (1..=group.len() / 2).contains(&open.len());
+                    (group, count) = (open, 1);
+                }
+                if is_last && !is_try {
+                    count = all;
+                }
+                group_size *= GROWTH;
+                continue;
             }
-            let wait = match is_last {
-                true => Wait::For(Duration::ZERO),
-                false => Wait::InTurn,
+            let batch: Vec<usize> = group.drain(..count.min(group.len())).collect();
+            let wait = if is_last {
+                Wait::For(Duration::ZERO)
+            } else {
+                Wait::InTurn
             };
             match self.request.try_any(&batch, wait, limit).await {
-                Ok(grant) => return Ok(Some(grant)),
+                Ok(grant) => return Ok(Swept::Granted(grant)),
                 Err(error) if self.is_outage(&error) => return Err(error),
                 Err(error) => refusal.add(error)?,
             }
@@ -276,6 +321,14 @@ impl Search {
             queue
         })
     }
+}
+
+/// How a sweep has ended.
+enum Swept {
+    Granted((usize, Acquired)),
+    /// The last read showed a few free locks, but other callers got them first.
+    Outrun,
+    Refused,
 }
 
 /// The reason why no lock was granted. A retryable error, such as contention, takes precedence over a rejection.

@@ -25,6 +25,7 @@ pub(super) fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
         Op::Queue { op, .. } => match op {
             QueueOp::Grant { proposal, .. } => grant_reply(*proposal, row)?,
             QueueOp::Peek(_) if flag(0)? => Reply::Absent,
+            QueueOp::Peek(_) => Reply::PRESENT,
             _ => Reply::Done,
         },
         Op::Raise { .. } => Reply::Raised(token()?.map(i64::unsigned_abs)),

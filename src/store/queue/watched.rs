@@ -182,7 +182,7 @@ impl Queues {
             QueueOp::Leave { client: Some(_) } => self.leave(store, key).await,
             QueueOp::Peek(_) => Ok(match store.read_lock(key).await? {
                 LockValue::Free => Reply::Absent,
-                LockValue::Held(_) | LockValue::Foreign => Reply::Done,
+                LockValue::Held(_) | LockValue::Foreign => Reply::PRESENT,
             }),
             // Both operations are no-ops here: the watches wake the next waiter by themselves, and a single node has no
             // split vote to undo.

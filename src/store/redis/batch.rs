@@ -159,7 +159,10 @@ impl Batch {
         for work in &self.collected {
             if let Work::Request(_, Op::Queue { key, .. }) = work {
                 let (prefix, rest) = keyspace.stored_parts(key);
-                words = words.joined([prefix, rest]);
+                words = match keyspace.is_plain().then(|| plain::name_of(key)).flatten() {
+                    Some(name) => words.word(&name),
+                    None => words.joined([prefix, rest]),
+                };
             }
         }
     }

@@ -82,6 +82,7 @@ suite! {
     sets:
         fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks
         simultaneous_try_acquires_have_exactly_one_winner
+        try_finds_the_only_free_permit
         semaphore_admits_one_holder_per_permit;
     jobs:
         job_runs_once_and_another_host_retries_a_failed_run

@@ -57,6 +57,24 @@ pub fn semaphore_admits_one_holder_per_permit(fixture: &Fixture) {
     });
 }
 
+/// The semaphore is so large that most of its permits are read instead of tried.
+pub fn try_finds_the_only_free_permit(fixture: &Fixture) {
+    let (here, there) = (fixture.steady_client(), fixture.steady_client());
+    block_on(async {
+        let mut guards = Vec::new();
+        for number in 0..40 {
+            guards.push(take(&there, &format!("job/{number}")).await);
+        }
+        let permit = here.semaphore("job", 40);
+        for _ in 0..5 {
+            let refusal = permit.try_acquire().await.expect_err("all are held");
+            assert!(refusal.is_contended(), "{refusal}");
+            guards.remove(0).release().await.expect("in time");
+            guards.push(permit.try_acquire().await.expect("one is free"));
+        }
+    });
+}
+
 pub fn simultaneous_try_acquires_have_exactly_one_winner(fixture: &Fixture) {
     // Competing tries resolve a split vote within one node timeout. That timeout is long here, so that a busy machine
     // does not use it up.

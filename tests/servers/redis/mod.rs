@@ -15,6 +15,7 @@ mod inspect;
 mod loss;
 mod matrix;
 pub mod nodes;
+mod permits;
 mod plain_keys;
 mod queue_twin;
 mod release;

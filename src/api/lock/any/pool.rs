@@ -4,11 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use rand::Rng;
+use tokio::sync::oneshot;
 
 use crate::api::lock::part::LockPart;
 use crate::api::overrides::Overrides;
-use crate::engine::Hold;
-use crate::error::ConfigError;
+use crate::engine::{Command, Hold, Survey};
+use crate::error::{AcquireError, ConfigError};
+use crate::proto::key::lock_key;
 
 /// A non-empty list of locks, of which a caller wants any one.
 pub(in crate::api::lock) struct Pool {
@@ -92,6 +94,22 @@ impl Pool {
         }
         let order = (0..count).map(move |step| (start + step * stride) % count);
         order.filter(move |&index| Some(index) != except && !self.is_held_here(index))
+    }
+
+    /// Reads the locks with these indices, which must belong to one client, and returns those that may be free.
+    pub(super) async fn survey(&self, indices: &[usize]) -> Result<Vec<usize>, AcquireError> {
+        let core = &self.parts[0].core;
+        let key =
+            |&index: &usize| lock_key(&core.settings().prefix, &self.parts[index].resource).into();
+        let keys = indices.iter().map(key).collect();
+        let (reply, taken) = oneshot::channel();
+        core.engine()?.send(Command::Survey(Survey { keys, reply }));
+        let locks = indices
+            .iter()
+            .zip(taken.await.map_err(|_| AcquireError::Closed)?);
+        Ok(locks
+            .filter_map(|(&index, is_taken)| (!is_taken).then_some(index))
+            .collect())
     }
 
     fn is_held_here(&self, index: usize) -> bool {

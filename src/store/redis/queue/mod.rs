@@ -72,7 +72,7 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
                 Some(place),
             );
         }
-        QueueOp::Peek(_) => to.write(&[b"PTTL", key]),
+        QueueOp::Peek(_) => to.write(&[b"PTTL", &to.name_of(key)]),
         QueueOp::Leave { client } => {
             let member = client.map(|client| client_channel(prefix, client));
             call(
@@ -92,7 +92,7 @@ pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
             return Ok(Reply::Expires(Duration::from_millis(left.unsigned_abs())));
         }
         // A batch has found all of its keys.
-        (QueueOp::Peek(_), [Value::Boolean(true)]) => return Ok(Reply::Expires(Duration::MAX)),
+        (QueueOp::Peek(_), [Value::Boolean(true)]) => return Ok(Reply::PRESENT),
         _ => {}
     }
     // The replies to the other operations are ignored. If such an operation fails, waiters are only delayed until their
