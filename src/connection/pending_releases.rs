@@ -265,6 +265,58 @@ fn owner_of_new_key(work: &Work) -> Option<OwnerToken> {
 mod tests {
     use super::*;
 
+    fn release(key: &str, id: Option<RequestId>) -> PendingRelease {
+        PendingRelease {
+            id,
+            key: key.as_bytes().into(),
+            owner: OwnerToken::new([1; 20]),
+            until: Instant::FAR,
+            is_confirmed: false,
+        }
+    }
+
+    /// The node has failed a release of each of these keys. Returns the time at which they are due.
+    fn failing(keys: &[&str]) -> (PendingReleases, Instant) {
+        let (mut pending, now) = (PendingReleases::default(), Instant::default());
+        keys.iter()
+            .for_each(|key| pending.on_failed(release(key, None), now));
+        (pending, now.after(RETRY_DELAY))
+    }
+
+    #[test]
+    fn failing_key_does_not_block_the_others() {
+        let (mut pending, now) = failing(&["a", "a", "b"]);
+        for (now, key) in [(now, b"a"), (now.after(RETRY_DELAY), b"b")] {
+            assert_eq!(*pending.next(now).unwrap()[0].key, *key);
+            assert!(pending.next(now).is_none());
+        }
+    }
+
+    #[test]
+    fn awaited_release_is_not_held_back() {
+        let (mut pending, now) = failing(&["a", "b"]);
+        pending.push(release("c", Some(1)), Instant::default());
+        assert!(
+            iter::from_fn(|| pending.next(now))
+                .flatten()
+                .any(|release| release.id.is_some())
+        );
+    }
+
+    #[test]
+    fn extension_follows_all_releases_on_a_failing_node() {
+        let (mut pending, now) = failing(&["a", "a"]);
+        let PendingRelease { key, owner, .. } = release("a", None);
+        let extend = Op::Extend {
+            key,
+            owner,
+            ttl_millis: 1_000,
+            restore: false,
+            token: None,
+        };
+        assert_eq!(pending.take_before(&extend, now).len(), 2);
+    }
+
     #[test]
     fn busy_key_keeps_only_its_live_releases() {
         let (mut pending, mut now) = (PendingReleases::default(), Instant::from_nanos(0));

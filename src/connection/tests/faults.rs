@@ -163,8 +163,11 @@ fn failed_release_is_retried_until_key_expires() {
         bench.says(&format!("-{code} x\r\n-{code} x\r\n{}", bulk(MARKER)));
         assert_eq!(bench.node.next_timeout(), Some(bench.now.after(100 * MS)));
         bench.wait(100 * MS);
-        assert_eq!(bench.commands(), ["EVALSHA", "EVALSHA"]);
-        bench.says(&format!(":1\r\n-{code} x\r\n"));
+        // A failing node gets one release, and the other as soon as that has succeeded.
+        assert_eq!(bench.commands(), ["EVALSHA"]);
+        bench.says(":1\r\n");
+        assert_eq!(bench.commands(), ["EVALSHA"]);
+        bench.says(&format!("-{code} x\r\n"));
         bench.wait(100 * MS);
         assert_eq!(bench.commands(), ["EVALSHA"]);
         bench.says(&format!("-{code} x\r\n"));
