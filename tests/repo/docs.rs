@@ -7,14 +7,19 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The path and the text of each Markdown page in docs/, and of the pages on adding a store and on cron.
+/// The path and the text of each Markdown page in docs/, and of the pages on adding a store, the examples and cron.
 fn pages() -> Vec<(PathBuf, String)> {
     let folders = ["docs", "docs/stores", "docs/internals"].into_iter();
     let pages = folders.flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
     let pages = pages.map(|page| page.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
+    let others = [
+        ".github/ADDING_A_STORE.md",
+        "examples/README.md",
+        "examples/crontab.md",
+    ];
     pages
-        .chain([".github/ADDING_A_STORE.md", "examples/crontab.md"].map(|page| root().join(page)))
+        .chain(others.map(|page| root().join(page)))
         .map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
         .collect()
 }
