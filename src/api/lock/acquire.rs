@@ -95,7 +95,7 @@ impl Lock {
     ///
     /// # Round trips
     /// As for [`Lock::acquire`]. Under `fencing = false` it takes two if another client holds the lock, to learn its
-    /// remaining time. A full semaphore refuses in at most eight, since it reads most of its permits instead of requesting
+    /// remaining time. A full semaphore refuses in at most seven, since it reads most of its permits instead of requesting
     /// them. So does a [`Lock::any`] of one client's locks. A set with some free locks and one held lock takes three.
     ///
     /// # Examples

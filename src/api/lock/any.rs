@@ -1,7 +1,7 @@
 //! Acquires any one lock of a pool, such as a permit of a semaphore (P22).
 //!
 //! ```text
-//!     try one lock ─► sweep: two others, then four, … ─► all refused: join the queue
+//!     try one lock ─► sweep: the others, in batches ───► all refused: join the queue
 //!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
 //! ```
 //!
@@ -44,11 +44,11 @@ use queue::Queue;
 const MAX_SWEEPS: usize = 16;
 
 /// The most locks that a sweep tries without reading them first. While many locks are free, a read would only delay it.
-const MAX_UNREAD: usize = 6;
+const MAX_UNREAD: usize = 5;
 
 /// The factor by which the groups of a sweep grow. Reading a group that has a free lock costs a command for each of its
 /// locks, so a sweep does not read a large pool at once. A try costs about this many times as much as a read.
-const GROWTH: usize = 5;
+const GROWTH: usize = 6;
 
 /// The index of the lock that was granted, and the grant.
 type Outcome = Result<(usize, Acquired), AcquireError>;
