@@ -79,6 +79,10 @@ impl Absences {
         (self.awaited, self.judged_at) = (unready.minus(self.failed), now);
     }
 
+    pub(super) fn failed(&self) -> NodeSet {
+        self.failed
+    }
+
     pub(super) fn next_tick(&self) -> Option<Instant> {
         (!self.awaited.is_empty()).then(|| self.judged_at.after(self.tick))
     }

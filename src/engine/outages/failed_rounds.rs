@@ -7,7 +7,7 @@ use crate::engine::common::CommonState;
 use crate::engine::entry::{PendingRound, Refusal};
 use crate::error::Vote;
 use crate::proto::{Cause, Fault, FaultKind};
-use crate::quorum::Shortfall;
+use crate::quorum::{NodeSet, Shortfall};
 
 /// For how many node timeouts a failed round is evidence. That leaves the next try the time to begin and to time out.
 /// After it, a caller asks the nodes itself, since they may have recovered long ago.
@@ -25,10 +25,12 @@ pub(super) enum FailedRounds {
 }
 
 impl FailedRounds {
+    /// `absent` are the nodes whose absence has outlasted its grace, so that nothing excuses their silence.
     pub(super) fn note(
         &mut self,
         round: &PendingRound,
         refusal: Option<&Refusal>,
+        absent: NodeSet,
         common: &CommonState,
         now: Instant,
     ) {
@@ -50,6 +52,7 @@ impl FailedRounds {
                 _ if common.config.fencing && common.proposals.lag(node, now).is_some() => {
                     refusing += 1
                 }
+                Vote::Failed(fault) if fault.is_silence() && absent.contains(node) => silent += 1,
                 Vote::Failed(fault) if fault.is_silence() => {
                     silent += usize::from(counts_silence && !fault.is_after_idle());
                 }

@@ -152,7 +152,10 @@ impl CommonState {
         refusal: Option<&Refusal>,
         now: Instant,
     ) {
-        self.with_outages(|outages, common| outages.rounds.note(round, refusal, common, now));
+        self.with_outages(|outages, common| {
+            let absent = outages.absences.failed();
+            outages.rounds.note(round, refusal, absent, common, now);
+        });
     }
 }
 
