@@ -34,7 +34,8 @@ impl Lock {
 ///
 /// - **Work without the lock can overlap any holder**, and has no fencing token.
 /// - The fail-open callers of one client and name still work one at a time, in order of arrival and within their
-///   [`wait`](Lock::wait). [`Lock::max_hold`] also limits how long one of them keeps the others waiting.
+///   [`wait`](Lock::wait). [`Lock::max_hold`] also limits how long one of them keeps the others waiting. A caller can
+///   be overtaken if it limits `retry.attempts`, or if it loses the lock before its turn.
 /// - A lost lock neither cancels the work nor discards its result. A failed release does not fail the call, and delays
 ///   it by at most `node_timeout`.
 /// - Runs without the lock are counted in `quorumlock_unlocked_runs_total`, and a warning names the cause each minute.
@@ -43,6 +44,7 @@ impl Lock {
 /// Only the first calls of an outage wait for it to show. An error shows it at once, and a hang after a little more than
 /// `node_timeout`. That time doubles if the client was idle, or if the nodes answer but too late. A first connection gets
 /// 2 s. A client whose callers all wait for a holder notices a hang when it next reads that lock, after a few seconds.
+/// A call whose wait ends while nodes are silent stays for the verdict, which can take several times `node_timeout`.
 ///
 /// # Examples
 ///
@@ -187,9 +189,19 @@ impl FailOpen {
                 ControlFlow::Break(found) => return Ok(found),
                 ControlFlow::Continue(miss) => miss,
             };
-            let caller = Caller::new(&lock, &resource, miss.left())?;
+            let wait = miss.left();
+            let caller = Caller::new(&lock, &resource, wait)?;
             let enter = |_| caller.enter(Duration::ZERO);
-            let guard = match miss.contend(&mut look, enter, || caller.outage()).await? {
+            let outcome = 'outcome: {
+                match miss.contend(&mut look, enter, || caller.outage()).await {
+                    Err(AcquireError::Rejected(_)) => {}
+                    outcome => break 'outcome outcome,
+                }
+                // A refused read cannot tell a mistake from an outage, such as a changed password. An acquisition can,
+                // so the caller goes on to wait as `run` does.
+                miss.take(&mut look, caller.enter(wait)).await
+            };
+            let guard = match outcome? {
                 ControlFlow::Break(found) => return Ok(found),
                 ControlFlow::Continue(guard) => guard,
             };

@@ -252,6 +252,23 @@ impl<'a> Miss<'a> {
         look().await.transpose().map(Break).ok_or(error)
     }
 
+    /// Awaits one `step` that gives the right to fill the cache, without reading the lock.
+    pub(crate) async fn take<G, T, E, LW>(
+        &mut self,
+        look: &mut impl FnMut() -> LW,
+        step: impl Future<Output = Result<G, AcquireError>>,
+    ) -> Result<ControlFlow<Result<T, E>, G>, AcquireError>
+    where
+        LW: Future<Output = Result<Option<T>, E>>,
+    {
+        let error = match self.watch.during(step, look).await {
+            Break(found) => return Ok(Break(found)),
+            Continue(Ok(taken)) => return Ok(Continue(taken)),
+            Continue(Err(error)) => error,
+        };
+        look().await.transpose().map(Break).ok_or(error)
+    }
+
     /// Runs `fill` if the value is still missing, and tells the client's other callers when the cache has it.
     pub(crate) async fn fill<T, E, LW, FW>(
         self,

@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use quorumlock::FaultKind;
+
 use super::*;
 use crate::common::{acquire, heal, process, run, world};
 
@@ -95,6 +97,18 @@ fn waiters_fill_once_when_an_outage_begins_and_ends() {
     assert!(calls.iter().all(|call| call.take() == Some(true)));
     run(&world, ms(2_000));
     assert_eq!((cache.fills.get(), world.cluster().copies(JOB)), (1, 0));
+}
+
+#[test]
+fn waiters_fill_once_after_a_password_change() {
+    let world = world(5);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let (_guard, cache) = (acquire(&world, &holder), Cache::new(&world));
+    let calls = [(); 3].map(|()| cache.open(&me));
+    run(&world, ms(1_000));
+    on_majority(&world, |server| server.fail_with(FaultKind::Auth));
+    assert!(calls.iter().all(|call| finish(&world, call, ms(5_000))));
+    assert_eq!(cache.fills.get(), 1);
 }
 
 /// The waiter arrives before the outage, during it, or so that the fill ends during its first look.
