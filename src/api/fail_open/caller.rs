@@ -9,16 +9,22 @@ use std::time::Duration;
 use futures::future::{Either, select};
 
 use super::turns::Place;
+use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Guard, Held};
 use crate::api::lock::{Lock, Resource, alarm};
 use crate::clock::Instant;
 use crate::engine::{Handle, Health};
-use crate::error::{AcquireError, Attempt, Headline, WaitLimit};
+use crate::error::{AcquireError, Attempt, Headline, Vote, WaitLimit};
 use crate::quorum::Wait;
 
 /// How often an acquisition is repeated that has found no quorum, although there is no outage. A pause of this process
 /// needs one repeat, and so does the proof that the nodes are too slow.
-const MAX_REPEATS: u32 = 2;
+const MIN_REPEATS: u32 = 2;
+
+/// For how many of the client's node timeouts the repeats go on while nodes are silent. The verdict on silence can take
+/// that long, but a repeat can fail much sooner: the lock may have a shorter timeout, and the engine answers a try from
+/// another caller's recent round.
+const VERDICT_TIMEOUTS: u32 = 3;
 
 pub(super) struct Caller<'a> {
     lock: &'a Lock,
@@ -78,7 +84,7 @@ impl<'a> Caller<'a> {
     /// Acquires the lock. A failure is final only while a quorum is available.
     async fn acquire(&self, limit: Duration) -> Result<Guard, AcquireError> {
         let health = self.engine.health();
-        let mut repeats = 0;
+        let (mut repeats, mut first_failure) = (0, None);
         loop {
             let wait = if limit == Duration::MAX {
                 Wait::Forever
@@ -93,17 +99,40 @@ impl<'a> Caller<'a> {
                 error.attempt().map(|attempt| attempt.headline),
                 health.get(),
             ) {
-                (Some(_), Health::Outage) => {}
+                (Some(_), Health::Outage) => (repeats, first_failure) = (0, None),
                 (Some(Headline::Unavailable | Headline::TooSlow), _)
                 | (Some(_), Health::Unknown)
-                    if !error.is_contended() && repeats < MAX_REPEATS =>
+                    if !error.is_contended() =>
                 {
-                    repeats += 1
+                    let since = *first_failure.get_or_insert(self.now());
+                    repeats += 1;
+                    if repeats > MIN_REPEATS {
+                        self.pause_for_verdict(error, since).await?;
+                    }
                 }
                 _ => return Err(self.explain(error)),
             }
             health.until(Health::Available).await;
         }
+    }
+
+    /// Pauses before another repeat, if the failures that began at `since` may yet prove to be an outage. Otherwise
+    /// `error` is final.
+    async fn pause_for_verdict(
+        &self,
+        error: AcquireError,
+        since: Instant,
+    ) -> Result<(), AcquireError> {
+        let timeout = Broadcaster::start(&self.resource.core)?.node_timeout;
+        let votes = error.attempt().map_or(&[][..], Attempt::votes);
+        let has_silence = votes
+            .iter()
+            .any(|node| matches!(&node.vote, Vote::Failed(fault) if fault.is_silence()));
+        if !has_silence || self.now().since(since) >= timeout.saturating_mul(VERDICT_TIMEOUTS) {
+            return Err(self.explain(error));
+        }
+        let pause = alarm(&self.engine, self.now().after(timeout / 4));
+        pause.await.map_err(|_| AcquireError::Closed)
     }
 
     /// Waits for the turn, but only while there is an outage.

@@ -3,6 +3,7 @@
 mod fills;
 mod healthy;
 mod outages;
+mod random;
 mod turns;
 
 use std::time::Duration;

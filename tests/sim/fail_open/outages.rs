@@ -132,6 +132,30 @@ fn majority_answers_too_late() {
     assert!(delayed.began < ms(5_000), "{delayed:?}");
 }
 
+/// This lock's rounds time out after 50 ms, long before the client calls the nodes silent.
+#[test]
+fn try_with_a_short_ttl_waits_for_the_verdict() {
+    let world = world(5);
+    let me = process(&world, TTL);
+    on_majority(&world, |server| server.hang());
+    let lock = me.1.lock(JOB).ttl(ms(1_000)).wait(ms(0));
+    let run = done(&world, &start(&world, &me, &lock, ms(1)));
+    assert!(!run.is_locked && run.waited() < ms(700), "{run:?}");
+}
+
+/// Neither the silent nodes nor the full one are a majority, and silence after an idle time is excused at first.
+#[test]
+fn silent_and_full_nodes_after_an_idle_time() {
+    let world = world(5);
+    let me = process(&world, TTL);
+    run(&world, ms(5_000));
+    (0..2).for_each(|node| world.link(me.0, node).swallow());
+    world.server(2).fail_with(FaultKind::OutOfMemory);
+    let call = start(&world, &me, &me.1.lock(JOB).wait(ms(0)), ms(1));
+    let run = done(&world, &call);
+    assert!(!run.is_locked && run.waited() < ms(1_500), "{run:?}");
+}
+
 #[test]
 fn changed_password_is_an_outage() {
     let world = world(3);

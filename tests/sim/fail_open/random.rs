@@ -1,0 +1,175 @@
+//! A service under random outages: no call fails or outlasts its wait, and locking resumes.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use futures::future::select;
+use quorumlock::FaultKind;
+use quorumlock::testing::world::{Reset, Restart};
+
+use super::*;
+use crate::common::{connected, heal, restart_delay, settings};
+use crate::seeds::{self, Tally};
+
+const NAMES: usize = 3;
+
+/// By how much a call may exceed its wait. The verdict can take several rounds and a new connection.
+const SLACK: Duration = ms(3_000);
+
+#[support::tier(standard, "simulates a quarter of an hour")]
+#[test]
+fn service_survives_random_outages() {
+    let make = |seed, logged| World::new(seed, [1, 3, 5][seed as usize % 3], logged);
+    let seeds = seeds::count(9, 150);
+    let tally = seeds::all_pass("service_survives", seeds, make, random_outages);
+    assert!(seeds::is_replay() || tally.granted > 20 * seeds && tally.faults > 3 * seeds);
+}
+
+fn random_outages(world: &World) -> Result<Tally, String> {
+    let latency = [ms(1), ms(5), ms(20)][world.chance(3) as usize];
+    let recover = || {
+        heal(world);
+        (0..world.nodes()).for_each(|node| world.server(node).latency(latency / 2, latency));
+    };
+    recover();
+    let config = settings(world, TTL)
+        .fencing(world.chance(3) > 0)
+        .queue(world.chance(3) > 0);
+    // Nodes that answer too late for a short TTL are no outage, so a timeline has only one of the two.
+    let (ttl, faults) = [(TTL, 9), (TTL, 9), (ms(2_000), 8)][world.chance(3) as usize];
+    if world.chance(4) == 0 {
+        (0..world.nodes()).for_each(|node| world.server(node).mute());
+    }
+    let clients = [(); 2].map(|()| connected(world, config.clone()));
+    let workers: [[Rc<Cell<bool>>; NAMES]; 2] = Default::default();
+    let (mut calls, mut tally) = (Vec::new(), Tally::default());
+    let gap = [ms(50), ms(300), ms(1_500)][world.chance(3) as usize];
+    for _ in 0..80 {
+        let (client, name) = (
+            world.chance(2) as usize,
+            world.chance(NAMES as u64) as usize,
+        );
+        calls.push(request(
+            world,
+            &clients[client],
+            name,
+            ttl,
+            &workers[client][name],
+        ));
+        world.run_for(world.span(ms(0), gap))?;
+        match world.chance(12) {
+            0 => recover(),
+            1 => {
+                disturb(world, clients[client].0, faults);
+                tally.faults += 1;
+            }
+            _ => {}
+        }
+    }
+    for call in calls {
+        tally.granted += u64::from(world.run_until(&call, TTL)??);
+    }
+    recover();
+    // The client is slow to dial a node again that has refused its password.
+    world.run_for(ms(40_000))?;
+    // A restart delay may begin only at an acquisition.
+    for _ in 0..2 {
+        clients.iter().for_each(|who| _ = run_job(world, who));
+        world.run_for(restart_delay(TTL))?;
+    }
+    if !clients.iter().all(|who| run_job(world, who).is_locked) {
+        return Err("locking has not resumed".into());
+    }
+    world.end();
+    Ok(tally)
+}
+
+/// Gives most nodes one of the first `faults` faults, usually the same one.
+fn disturb(world: &World, process: ProcessId, faults: u64) {
+    let usual = world.chance(faults);
+    for node in 0..world.nodes() {
+        let server = world.server(node);
+        let fault = match world.chance(5) {
+            0 => continue,
+            1 => world.chance(faults),
+            _ => usual,
+        };
+        world.note(|| format!("n{node} gets fault {fault}"));
+        match fault {
+            0 => server.kill(),
+            1 => server.hang(),
+            2 => server.restart(Restart::Empty),
+            3 => server.fail_with(FaultKind::OutOfMemory),
+            4 => server.fail_with(FaultKind::Busy),
+            5 => server.fail_with(FaultKind::Auth),
+            6 => world.link(process, node).reset(Reset::Before),
+            7 => world.link(process, node).swallow(),
+            _ => server.latency(ms(300), ms(400)),
+        }
+    }
+}
+
+/// Marks a name as being worked on by one client.
+struct Working<'a>(&'a Cell<bool>);
+
+impl Drop for Working<'_> {
+    fn drop(&mut self) {
+        self.0.set(false);
+    }
+}
+
+/// Makes a random call, which may be cancelled. The task returns whether the work has begun.
+fn request(
+    world: &World,
+    who: &Process,
+    name: usize,
+    ttl: Duration,
+    is_working: &Rc<Cell<bool>>,
+) -> Task<Result<bool, String>> {
+    let wait = [ms(0), ms(100), ms(700), ms(5_000)][world.chance(4) as usize];
+    let lock = who.1.lock(format!("name-{name}")).wait(wait);
+    let (variant, lock) = match world.chance(6) {
+        0 => ("attempts", lock.retry_attempts(2)),
+        1 => ("label", lock.label("worker")),
+        2 => ("own ttl", lock.ttl(ttl)),
+        _ => ("plain", lock),
+    };
+    let (fills, called) = (world.chance(3) == 0, world.elapsed());
+    let context = format!(
+        "p{} name-{name} at {called:?}, {variant}, wait {wait:?}, fills {fills}",
+        who.0
+    );
+    let cancel_after = if world.chance(10) == 0 {
+        world.span(ms(0), ms(700))
+    } else {
+        2 * TTL
+    };
+    let (clock, is_working, lock) = (world.clone(), Rc::clone(is_working), lock.fail_open());
+    world.spawn(who.0, async move {
+        let (began, failure) = (Cell::new(None), Cell::new(None));
+        let work = |_| async {
+            began.set(Some(clock.elapsed()));
+            assert!(!is_working.replace(true), "{context}: two callers work");
+            let _working = Working(&is_working);
+            clock.sleep(clock.span(ms(0), ms(300))).await;
+            Ok::<_, ()>(())
+        };
+        let call = Box::pin(async {
+            let outcome = if fills {
+                lock.fill_once(|| async { Ok(None) }, work).await
+            } else {
+                lock.run(work).await
+            };
+            failure.set(outcome.err());
+        });
+        select(call, Box::pin(clock.sleep(cancel_after))).await;
+        let waited = began.get().unwrap_or(clock.elapsed()) - called;
+        match failure.take() {
+            Some(error) if !error.is_contended() => {
+                Err(format!("{context}: after {waited:?}: {error}"))
+            }
+            _ if waited > wait + SLACK => Err(format!("{context}: waited {waited:?}")),
+            _ => Ok(began.get().is_some()),
+        }
+    })
+}
