@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
-use super::fail_open::Turns;
+use super::fail_open::turns::Turns;
 use super::overrides::Overrides;
 use crate::clock::Clock;
 use crate::config::{Location, Settings};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::health::HealthSignal;
 use super::hold::Hold;
 use super::id::{LockId, WaiterId};
-use super::outages::HealthSignal;
 use super::pools::{Demand, Registry};
 use super::spec::Spec;
 use super::wake::waking;

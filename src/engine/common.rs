@@ -1,10 +1,10 @@
 //! The engine state that all locks share. Each state transition borrows it together with the entry of one lock.
 
+use super::health::RoundOutcome;
 use super::id::{LockId, WaiterId};
 use super::inbox::Inbox;
 use super::last_chance::LastChance;
 use super::nodes::Nodes;
-use super::outages::Outages;
 use super::outbox::Outbox;
 use super::scheduler::{JobClass, Sample, Scheduler};
 use super::shutdown::Shutdown;
@@ -55,8 +55,8 @@ pub(crate) struct CommonState {
     /// The number of leases that the client holds.
     pub(super) leases: usize,
     pub(super) last_chance: LastChance,
-    /// `None` until the first call that fails open.
-    pub(super) outages: Option<Box<Outages>>,
+    /// The rounds that have ended in this step. `None` until the first call that fails open.
+    pub(super) outcomes: Option<Vec<RoundOutcome>>,
     pub(super) shutdown: Shutdown,
 }
 
@@ -80,7 +80,7 @@ impl CommonState {
             intent_owner: None,
             leases: 0,
             last_chance: LastChance::default(),
-            outages: None,
+            outcomes: None,
             shutdown: Shutdown::default(),
         }
     }

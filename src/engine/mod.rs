@@ -16,7 +16,7 @@
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`last_chance`] | whether a lease that is about to end needs an attempt to connect |
-//! | [`outages`] | whether a quorum can grant, for the callers that fail open |
+//! | [`outages`], [`health`] | whether a quorum can grant, for the callers that fail open |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`renewals`] | the rounds that renew a ticket, and have no entry |
 //! | [`surveys`] | the reads that show which locks of a pool are taken |
@@ -48,6 +48,7 @@ mod announcer;
 mod command;
 mod common;
 mod entry;
+mod health;
 mod hold;
 mod id;
 mod inbox;
@@ -81,6 +82,7 @@ use command::{ExtendReply, HoldId};
 pub(crate) use common::Random;
 use common::{CommonState, Due};
 use entry::{LockEntry, State};
+pub(crate) use health::Health;
 pub(crate) use hold::Hold;
 use id::LockId;
 pub(crate) use id::WaiterId;
@@ -91,7 +93,6 @@ pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
 use nodes::ConnectionState::{Connecting, Down, Ready, Silent};
 use nodes::{Availability, ConnectionState};
-pub(crate) use outages::Health;
 use outages::Outages;
 pub(crate) use pools::Demand;
 use renewals::Renewals;
@@ -122,6 +123,8 @@ pub(crate) struct Engine {
     watchers: Watchers,
     announcer: Option<Announcer>,
     reporter: Option<Reporter>,
+    /// `None` until the first call that fails open.
+    outages: Option<Outages>,
     /// Whether new rounds wait, because their replies would be held back for probes (P31).
     pub(crate) awaits_probes: bool,
     /// Declared last, so that `close` returns only after everything else has been dropped.
@@ -140,6 +143,7 @@ impl Engine {
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
             reporter: config.reporter.clone().map(Reporter::new),
+            outages: None,
             awaits_probes: false,
             common: CommonState::new(config, clock, random),
         }
@@ -209,13 +213,12 @@ impl Engine {
             // The hub passes this on to the connections, so the engine has nothing to do.
             Command::Prepare => {}
             Command::PublishHealth(signal) => {
-                self.common.outages = Some(Outages::new(signal, &self.common, now));
+                self.outages = Some(Outages::new(signal, &mut self.common, now));
             }
             Command::UnlockedRun(acquire) => {
-                let is_due = self
-                    .common
-                    .with_outages(|outages, common| outages.on_unlocked_run(common, now));
-                if is_due == Some(true) {
+                if let Some(outages) = &mut self.outages
+                    && outages.on_unlocked_run(&mut self.common, now)
+                {
                     self.acquire(*acquire, now);
                 }
             }
@@ -354,8 +357,9 @@ impl Engine {
 
     /// Tells the callers that fail open whether a quorum can grant. They must know that before they get a step's errors.
     pub(crate) fn publish_health(&mut self, now: Instant) {
-        self.common
-            .with_outages(|outages, common| outages.publish(common, now));
+        if let Some(outages) = &mut self.outages {
+            outages.publish(&mut self.common, now);
+        }
     }
 
     /// When [`Engine::handle_timeout`] must be called next.
@@ -369,10 +373,7 @@ impl Engine {
             self.reporter.as_ref().and_then(Reporter::next_timeout),
             self.common.scheduler.resume_at(),
             self.common.nodes.next_change(),
-            self.common
-                .outages
-                .as_deref()
-                .and_then(Outages::next_timeout),
+            self.outages.as_ref().and_then(Outages::next_timeout),
         ];
         times.into_iter().flatten().min()
     }

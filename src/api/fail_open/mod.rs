@@ -13,9 +13,7 @@ use super::lock::Lock;
 use crate::error::AcquireError;
 
 mod caller;
-mod turns;
-
-pub(crate) use turns::Turns;
+pub(super) mod turns;
 
 impl Lock {
     /// Lets work go on **without the lock** while the lock's servers fail. Use it where the lock only saves duplicate

@@ -8,7 +8,7 @@ use crate::engine::nodes::Nodes;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Queued, Refused};
-use crate::error::{AcquireError, Attempt, Failures, Headline, Overload, Vote};
+use crate::error::{AcquireError, Attempt, Headline, Overload, Vote};
 use crate::quorum::{Contested, Quorum, Shortfall};
 
 #[derive(Clone)]
@@ -92,22 +92,6 @@ impl Refusal {
 
     pub(crate) fn votes(&self) -> &[Vote] {
         &self.votes
-    }
-
-    /// Names the nodes that have failed, with their faults and a remedy.
-    pub(crate) fn describe_faults(&self, common: &CommonState) -> String {
-        let names = common.config.names.iter();
-        let failed = names
-            .zip(&self.votes)
-            .filter_map(|(name, vote)| match vote {
-                Vote::Failed(fault) => Some((&**name, fault)),
-                _ => None,
-            });
-        let failures = Failures::new(failed, common.quorum.nodes(), common.quorum.needed());
-        if failures.missing() == 0 {
-            return "too few nodes stored a fencing token: run `quorumlock check`".to_owned();
-        }
-        failures.to_string()
     }
 
     pub(crate) fn at(&self) -> Instant {

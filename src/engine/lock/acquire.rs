@@ -17,6 +17,7 @@ use crate::engine::common::Due;
 use crate::engine::entry::{
     Contention, Decision, Lease, PendingRound, Refusal, RoundRequest, State,
 };
+use crate::engine::health::RoundOutcome;
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::scheduler::{JobClass, Sample};
@@ -223,6 +224,21 @@ impl LockContext<'_> {
         Some(round)
     }
 
+    /// Keeps a round's outcome for the verdict on outages. A round without a `refusal` was granted.
+    pub(super) fn note_outcome(&mut self, round: &PendingRound, refusal: Option<&Refusal>) {
+        // Attaching a ticket is an extension, which succeeds on a full node too.
+        if let Some(outcomes) = self.common.outcomes.as_mut().filter(|_| !round.attaches()) {
+            outcomes.push(match refusal {
+                Some(refusal) if refusal.why() != Shortfall::Contended => RoundOutcome::Failed {
+                    started: round.started(),
+                    expires: round.expires(),
+                    votes: refusal.votes().into(),
+                },
+                _ => RoundOutcome::Answered,
+            });
+        }
+    }
+
     /// Rolls the round back and schedules a new one.
     pub(in crate::engine) fn restart_round(&mut self, now: Instant) {
         if let Some(round) = self.end_round(now) {
@@ -240,7 +256,7 @@ impl LockContext<'_> {
             self.common.rtt.record(sample);
         }
         self.common.outbox.count(Meter::Round(Ended::Granted));
-        self.common.note_round(&round, None, now);
+        self.note_outcome(&round, None);
         self.pass_pausing_caller(&round, now);
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {

@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use super::{Health, tick};
+use super::tick;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
+use crate::engine::health::Health;
 use crate::engine::nodes::ConnectionState;
 use crate::proto::FaultKind;
 use crate::quorum::NodeSet;

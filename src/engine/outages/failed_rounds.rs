@@ -4,10 +4,10 @@
 use super::tick;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
-use crate::engine::entry::{PendingRound, Refusal};
+use crate::engine::health::RoundOutcome;
 use crate::error::Vote;
 use crate::proto::{Cause, Fault, FaultKind};
-use crate::quorum::{NodeSet, Shortfall};
+use crate::quorum::NodeSet;
 
 /// For how many node timeouts a failed round is evidence. That leaves the next try the time to begin and to time out.
 /// After it, a caller asks the nodes itself, since they may have recovered long ago.
@@ -20,7 +20,7 @@ pub(super) enum FailedRounds {
     None,
     /// A round has run into timeouts at this time. A lost packet causes that too, so a later round must confirm it.
     Suspected(Instant),
-    Confirmed(Refusal, Instant),
+    Confirmed(Box<[Vote]>, Instant),
     Expired,
 }
 
@@ -28,26 +28,26 @@ impl FailedRounds {
     /// `absent` are the nodes whose absence has outlasted its grace, so that nothing excuses their silence.
     pub(super) fn note(
         &mut self,
-        round: &PendingRound,
-        refusal: Option<&Refusal>,
+        outcome: &RoundOutcome,
         absent: NodeSet,
         common: &CommonState,
         now: Instant,
     ) {
-        // Attaching a ticket is an extension, which succeeds on a full node too.
-        if round.attaches() {
-            return;
-        }
-        let Some(refusal) = refusal.filter(|refusal| refusal.why() != Shortfall::Contended) else {
+        let RoundOutcome::Failed {
+            started,
+            expires,
+            ref votes,
+        } = *outcome
+        else {
             *self = FailedRounds::None;
             return;
         };
         let timeout = common.config.node_timeout;
         // Silence says nothing if this lock's timeout is shorter than that of the others, or if the process was paused.
-        let counts_silence = round.spec().terms.timing.node_timeout() >= timeout
-            && now <= round.expires().after(tick(common));
+        let counts_silence =
+            expires.since(started) >= timeout && now <= expires.after(tick(common));
         let (mut refusing, mut silent) = (0, 0);
-        for (node, vote) in refusal.votes().iter().enumerate() {
+        for (node, vote) in votes.iter().enumerate() {
             match vote {
                 _ if common.config.fencing && common.proposals.lag(node, now).is_some() => {
                     refusing += 1
@@ -67,10 +67,10 @@ impl FailedRounds {
         match *self {
             _ if refusing + silent <= spare => {}
             FailedRounds::None if refusing <= spare => *self = FailedRounds::Suspected(now),
-            FailedRounds::Suspected(at) if refusing <= spare && round.started() < at => {}
+            FailedRounds::Suspected(at) if refusing <= spare && started < at => {}
             _ => {
                 let until = now.after(timeout.saturating_mul(VALID_FOR_TIMEOUTS));
-                *self = FailedRounds::Confirmed(refusal.clone(), until);
+                *self = FailedRounds::Confirmed(votes.clone(), until);
             }
         }
     }
@@ -88,10 +88,10 @@ impl FailedRounds {
         }
     }
 
-    /// The round that shows an outage, if there is one.
-    pub(super) fn cause(&self) -> Option<&Refusal> {
+    /// The votes of the round that shows an outage, if there is one.
+    pub(super) fn cause(&self) -> Option<&[Vote]> {
         match self {
-            FailedRounds::Confirmed(refusal, _) => Some(refusal),
+            FailedRounds::Confirmed(votes, _) => Some(votes),
             _ => None,
         }
     }

@@ -19,16 +19,15 @@ use std::time::Duration;
 use self::absences::Absences;
 use self::failed_rounds::FailedRounds;
 use super::common::CommonState;
-use super::entry::{PendingRound, Refusal};
+use super::entry::Refusal;
+use super::health::{Health, HealthSignal};
 use super::log_event::LogEvent;
 use super::meters::Meter;
 use crate::clock::Instant;
+use crate::error::{Failures, Vote};
 
 mod absences;
 mod failed_rounds;
-mod signal;
-
-pub(crate) use signal::{Health, HealthSignal};
 
 /// The interval between the warnings of one outage.
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -51,8 +50,9 @@ pub(super) struct Outages {
 }
 
 impl Outages {
-    pub(super) fn new(signal: Arc<HealthSignal>, common: &CommonState, now: Instant) -> Box<Self> {
-        Box::new(Outages {
+    pub(super) fn new(signal: Arc<HealthSignal>, common: &mut CommonState, now: Instant) -> Self {
+        common.outcomes = Some(Vec::new());
+        Outages {
             signal,
             absences: Absences::new(common, now),
             rounds: FailedRounds::default(),
@@ -61,11 +61,16 @@ impl Outages {
             warned_at: None,
             has_warned: false,
             runs: 0,
-        })
+        }
     }
 
     /// Publishes the verdict. This is the end of a step, so every reply that has arrived has been read.
     pub(super) fn publish(&mut self, common: &mut CommonState, now: Instant) {
+        for outcome in common.outcomes.iter().flatten() {
+            self.rounds
+                .note(outcome, self.absences.failed(), common, now);
+        }
+        common.outcomes.get_or_insert_default().clear();
         self.rounds.expire(now);
         let was_outage = self.signal.get() == Health::Outage;
         let health = match self.absences.judge(common, now) {
@@ -91,10 +96,10 @@ impl Outages {
 
     /// Keeps the earlier cause if the outage has just ended.
     fn update_cause(&mut self, common: &mut CommonState, now: Instant) {
-        if let Some(refusal) = self.rounds.cause() {
-            self.cause = refusal.describe_faults(common);
+        if let Some(votes) = self.rounds.cause() {
+            self.cause = describe(votes, common);
         } else if !common.quorum.reached_by(absences::present(common, now)) {
-            self.cause = Refusal::no_quorum(&mut common.nodes, now).describe_faults(common);
+            self.cause = describe(Refusal::no_quorum(&mut common.nodes, now).votes(), common);
         }
     }
 
@@ -133,30 +138,18 @@ impl Drop for Outages {
     }
 }
 
-impl CommonState {
-    /// Runs `step`, unless the client has made no call that fails open.
-    pub(super) fn with_outages<R>(
-        &mut self,
-        step: impl FnOnce(&mut Outages, &mut CommonState) -> R,
-    ) -> Option<R> {
-        let mut outages = self.outages.take()?;
-        let result = step(&mut outages, self);
-        self.outages = Some(outages);
-        Some(result)
+/// Names the nodes that have failed, with their faults and a remedy.
+fn describe(votes: &[Vote], common: &CommonState) -> String {
+    let nodes = common.config.names.iter().zip(votes);
+    let failed = nodes.filter_map(|(name, vote)| match vote {
+        Vote::Failed(fault) => Some((&**name, fault)),
+        _ => None,
+    });
+    let failures = Failures::new(failed, common.quorum.nodes(), common.quorum.needed());
+    if failures.missing() == 0 {
+        return "too few nodes stored a fencing token: run `quorumlock check`".to_owned();
     }
-
-    /// Takes a decided round as evidence. A round without a `refusal` was granted.
-    pub(super) fn note_round(
-        &mut self,
-        round: &PendingRound,
-        refusal: Option<&Refusal>,
-        now: Instant,
-    ) {
-        self.with_outages(|outages, common| {
-            let absent = outages.absences.failed();
-            outages.rounds.note(round, refusal, absent, common, now);
-        });
-    }
+    failures.to_string()
 }
 
 /// The resolution at which silence is timed. A timer that fires later than this shows that the process was paused.

@@ -1,10 +1,23 @@
-//! The verdict on the quorum, which the engine writes and callers read.
+//! What [`outages`](super::outages) exchanges with others: the rounds that it judges, and the verdict that callers read.
 
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-use crate::engine::wake::waking;
+use super::wake::waking;
+use crate::clock::Instant;
+use crate::error::Vote;
+
+/// How a round for a new lease has ended.
+pub(crate) enum RoundOutcome {
+    /// The lock was granted or is contended.
+    Answered,
+    Failed {
+        started: Instant,
+        expires: Instant,
+        votes: Box<[Vote]>,
+    },
+}
 
 /// Whether a quorum can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
