@@ -9,6 +9,7 @@ use std::time::Duration;
 use self::caller::Caller;
 use super::guard::Held;
 use super::jobs::fill::Miss;
+use super::jobs::free::NoQuorum;
 use super::lock::Lock;
 use crate::error::AcquireError;
 
@@ -150,6 +151,9 @@ impl FailOpen {
     /// The call ends in `await??`: the first `?` is for the lock, the second for the closures. If the cache fails along
     /// with the lock's servers, let `look` treat its errors as a miss.
     ///
+    /// A caller that waits for another client's fill only reads the lock. If the nodes refuse only writes, it goes on
+    /// waiting for that fill, until another call of its client meets the outage.
+    ///
     /// # Errors
     /// As for [`FailOpen::run`]. The limit `wait` applies to the whole call.
     ///
@@ -191,11 +195,14 @@ impl FailOpen {
             let caller = Caller::new(&lock, &resource, wait)?;
             let enter = |_| caller.enter(Duration::ZERO);
             let outcome = 'outcome: {
-                match miss.contend(&mut look, enter, || caller.outage()).await {
-                    Err(AcquireError::Rejected(_)) => {}
+                match miss
+                    .contend(&mut look, enter, || caller.outage(), NoQuorum::Fail)
+                    .await
+                {
+                    Err(AcquireError::Rejected(_) | AcquireError::Unavailable(_)) => {}
                     outcome => break 'outcome outcome,
                 }
-                // A refused read cannot tell a mistake from an outage, such as a changed password. An acquisition can,
+                // A failed read cannot tell a mistake from an outage, such as a changed password. An acquisition can,
                 // so the caller goes on to wait as `run` does.
                 miss.take(&mut look, caller.enter(wait)).await
             };

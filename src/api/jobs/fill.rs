@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use tokio::sync::Notify;
 
-use super::free::{not_free, wait_until_free};
+use super::free::{NoQuorum, not_free, wait_until_free};
 use super::observer::Observation;
 use crate::api::broadcast::Broadcaster;
 use crate::api::core::call_limit;
@@ -84,7 +84,10 @@ impl Lock {
                 Continue(miss) => miss,
             };
             let take = |waited| try_in_time(&lock, &resource, waited);
-            let guard = match miss.contend(&mut look, take, pending).await? {
+            let guard = match miss
+                .contend(&mut look, take, pending, NoQuorum::Wait)
+                .await?
+            {
                 Break(found) => return Ok(found),
                 Continue(guard) => guard,
             };
@@ -199,6 +202,7 @@ impl<'a> Miss<'a> {
         look: &mut impl FnMut() -> LW,
         take: impl Fn(Duration) -> TW,
         interrupt: impl Fn() -> IW,
+        no_quorum: NoQuorum,
     ) -> Result<ControlFlow<Result<T, E>, G>, AcquireError>
     where
         LW: Future<Output = Result<Option<T>, E>>,
@@ -226,12 +230,14 @@ impl<'a> Miss<'a> {
             }
             let free = unless(interrupt(), async {
                 let left = retries.left();
-                wait_until_free(resource, left, left).await
+                wait_until_free(resource, left, left, no_quorum).await
             });
             match watch.during(free, look).await {
                 Break(found) => return Ok(Break(found)),
+                Continue(None | Some(Ok(()))) => {}
                 // If the wait has ended without a read from a quorum, a last try decides.
-                Continue(None | Some(Ok(()) | Err(AcquireError::Unavailable(_)))) => {}
+                Continue(Some(Err(AcquireError::Unavailable(_))))
+                    if no_quorum == NoQuorum::Wait => {}
                 Continue(Some(Err(error))) => break error,
             }
             if let Some(found) = look().await.transpose() {

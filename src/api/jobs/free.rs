@@ -19,6 +19,13 @@ use crate::proto::{FaultKind, KeyState};
 /// The channel on which one waiting caller receives each newly read state of the lock.
 type Waiter = UnboundedSender<Arc<Observation>>;
 
+/// What a caller does if too few nodes answer a read of the lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NoQuorum {
+    Wait,
+    Fail,
+}
+
 impl Lock {
     /// Waits until the lock has no holder, without acquiring it. All callers that wait are woken
     /// together, and those of one client share one subscription and one read.
@@ -53,7 +60,13 @@ impl Lock {
             // The first read may outlast the wait by as much as a round of `acquire`, so that a zero wait still reads
             // the lock.
             let (limit, nodes) = (lock.wait_limit(), Broadcaster::start(&resource.core)?);
-            wait_until_free(&resource, limit, call_limit(limit, nodes.node_timeout)).await
+            wait_until_free(
+                &resource,
+                limit,
+                call_limit(limit, nodes.node_timeout),
+                NoQuorum::Wait,
+            )
+            .await
         }
     }
 }
@@ -63,6 +76,7 @@ pub(super) async fn wait_until_free(
     resource: &Resource,
     limit: Duration,
     first_limit: Duration,
+    no_quorum: NoQuorum,
 ) -> Result<(), AcquireError> {
     let nodes = Broadcaster::start(&resource.core)?;
     let started = nodes.now();
@@ -83,7 +97,8 @@ pub(super) async fn wait_until_free(
         if observation.state == LockState::Free {
             return Ok(());
         }
-        if !is_rejected(&nodes, &observation) {
+        let fails = no_quorum == NoQuorum::Fail && observation.state == LockState::Unknown;
+        if !fails && !is_rejected(&nodes, &observation) {
             match select(timeout.as_mut(), pin!(observations.recv())).await {
                 Either::Left((slept, _)) => slept?,
                 Either::Right((received, _)) => {

@@ -7,7 +7,7 @@ mod calendar;
 pub(super) mod done_mark;
 mod election;
 pub(super) mod fill;
-mod free;
+pub(super) mod free;
 mod observer;
 mod once;
 mod schedule;

@@ -111,6 +111,19 @@ fn waiters_fill_once_after_a_password_change() {
     assert_eq!(cache.fills.get(), 1);
 }
 
+#[test]
+fn lone_waiter_notices_busy_nodes() {
+    let world = world(5);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let _guard = acquire(&world, &holder);
+    let call = Cache::new(&world).open(&me);
+    run(&world, ms(1_000));
+    on_majority(&world, |server| {
+        server.fail_with(quorumlock::FaultKind::Busy)
+    });
+    assert!(finish(&world, &call, ms(4_500)));
+}
+
 /// The waiter arrives before the outage, during it, or so that the fill ends during its first look.
 #[test]
 fn plain_waiter_sees_its_clients_fill_without_a_quorum() {
