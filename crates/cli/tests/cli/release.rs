@@ -136,7 +136,7 @@ fn start_stoppable(site: &Site, flag: &str) -> Running {
 /// A container gets a single TERM, which goes to the job.
 #[test]
 fn stopped_run_exits_within_three_seconds_of_its_job() {
-    let (kill, pause): (fn(&Server), fn(&Server)) = (Server::kill, Server::pause);
+    let [kill, pause]: [fn(&Server); 2] = [Server::kill, Server::pause];
     let (key, mark) = ("may stay taken", "may run again");
     for (flag, fault, signal, messages) in [
         ("--signal-main", kill, libc::SIGTERM, &[key][..]),

@@ -52,6 +52,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let address = listener.local_addr()?.to_string();
     println!("listening on {address}");
 
+    // The service starts without its nodes too, but says so.
+    let probe = client.clone();
+    tokio::spawn(async move {
+        if let Err(error) = probe.ready().await {
+            eprintln!("{error}\nStart the local nodes with `scripts/cluster up`.");
+        }
+    });
+
     let shutdown = CancellationToken::new();
     let signal = async {
         services::told_to_end().await?;
