@@ -1,7 +1,9 @@
 //! Two clients serve 100 requests a second on 50 names, with 50 ms of work each, while three of five nodes fail.
 //!
-//! All contenders run at the same time on the same nodes, and get the same requests. A request fails if its call does,
-//! or if it has no answer after 5 s. The table counts the requests that arrive during the fault.
+//! All contenders run at the same time on the same nodes, and get the same requests. A request fails if it cannot
+//! begin its work within 5 s. No call is cancelled, since rslock would leave its keys behind.
+//!
+//! The table counts the requests that arrive during the fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
@@ -16,7 +18,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rslock::LockManager;
 use support::{Cluster, Server};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::chart::{Chart, Line};
 
@@ -126,7 +128,9 @@ pub fn run() {
 impl Service {
     fn new(label: &'static str, call: Call, urls: &[String]) -> Arc<Self> {
         let host = |()| {
-            let config = Config::new(urls).restart_guard(RestartGuard::TrustAof);
+            let config = Config::new(urls)
+                .wait(PATIENCE)
+                .restart_guard(RestartGuard::TrustAof);
             (
                 Client::with_config(config).expect("valid settings"),
                 LockManager::new(urls.to_vec()),
@@ -152,11 +156,11 @@ impl Service {
             );
             requests.spawn(async move {
                 let is_duplicate = AtomicBool::new(false);
-                let answer = timeout(PATIENCE, service.handle(host, name, &is_duplicate)).await;
+                let is_served = service.handle(host, name, &is_duplicate).await;
                 Request {
                     second: number / RATE,
                     latency: arrival.elapsed(),
-                    is_served: answer == Ok(true),
+                    is_served,
                     is_duplicate: is_duplicate.into_inner(),
                 }
             });
@@ -171,6 +175,7 @@ impl Service {
             let _working = Working(&self.working[name]);
             sleep(WORK).await;
         };
+        let began = Instant::now();
         match self.call {
             Call::FailOpen => client.lock(key).fail_open().run(|_| work).await.is_ok(),
             Call::Run => client.lock(key).run(|_| work).await.is_ok(),
@@ -180,6 +185,9 @@ impl Service {
                     work.await;
                     manager.unlock(&lock).await;
                     break true;
+                }
+                if began.elapsed() >= PATIENCE {
+                    break false;
                 }
             },
         }
