@@ -210,8 +210,10 @@ impl<'a> Caller<'a> {
     /// that this does not wait for.
     pub(super) async fn leave(self, guard: Option<Guard>) {
         let limit = self.now().after(self.resource.terms.timing.node_timeout());
+        // With a successor the lock will not be free anyway, and a timer would cost a good part of a handover.
+        let is_last = !self.place.has_successor();
         drop(self.place);
-        if let Some(guard) = guard {
+        if is_last && let Some(guard) = guard {
             let outage = pin!(self.engine.health().until(Health::Outage));
             let timeout = pin!(async { alarm(&self.engine, limit).await });
             select(pin!(guard.release()), select(outage, timeout)).await;

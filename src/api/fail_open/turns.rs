@@ -118,6 +118,14 @@ impl Place<'_> {
         turn
     }
 
+    /// Whether other callers of the name wait.
+    pub(super) fn has_successor(&self) -> bool {
+        let queues = self.turns.queues();
+        queues
+            .get(self.name)
+            .is_some_and(|queue| !queue.waiting.is_empty())
+    }
+
     /// Changes the queue, removes it if it has no caller left, and wakes the caller that `change` names.
     fn update(&self, change: impl FnOnce(&mut Queue) -> Option<Waker>) {
         let mut queues = self.turns.queues();
