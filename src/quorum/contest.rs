@@ -7,6 +7,84 @@
 //!                                       ├─► Wait   keep the grants
 //!                                       └─► Yield  roll back. A try that ran out of time may get a `rematch`
 //! ```
+//!
+//! # The rules for split votes
+//!
+//! In a *split vote*, several contenders each have some nodes, and none has a quorum. A *try* is a round after which its
+//! caller will not wait. Mutual exclusion depends on none of the rules below. They give simultaneous tries a winner, at a
+//! bounded cost for the nodes.
+//!
+//! Redlock's own remedy, a random pause and another round, is no substitute. A loser may return after the winner has
+//! finished a short job, and run that job again.
+//!
+//! ## Within a round
+//!
+//! - The contender with the most grants keeps them and asks again, while the others roll back ([`Contest::standing`]).
+//!   Otherwise all would roll back and collide again, or all would keep their grants.
+//!   Test: `src/quorum/contest/tests.rs` `every_split_vote_has_exactly_one_leading_contender`.
+//! - A try also persists while its id is larger than those of its rivals ([`Contest::persists`]). Otherwise all tries
+//!   could yield, because each counts the grants at a different moment.
+//!   Test: `src/quorum/tests/single_try.rs` `simultaneous_tries_never_all_fail`.
+//! - A try with keys on a majority persists whatever its id, if some of those nodes lack a vote
+//!   ([`Contest::persists`]). Otherwise it would yield to rivals that have taken it for the holder and given up.
+//!   Test: `tests/sim/simultaneous_tries.rs` `tries_have_a_winner_after_a_restart`.
+//! - Halfway through its round, such a try concedes to a larger id ([`Contest::concedes`]). Otherwise it and a rival
+//!   that cannot see all its keys would wait for each other.
+//!   Test: `tests/sim/simultaneous_tries.rs` `tries_have_a_winner_if_one_misses_a_restarted_node`.
+//! - A try repeats its requests in a few laps, with growing pauses ([`Contest::asked`]). Otherwise a key that never
+//!   yields would cost each try up to a thousand commands.
+//!   Test: `tests/sim/simultaneous_tries.rs` `repeats_are_paced`.
+//! - A try stops repeating while only a minority has answered ([`Contest::next_move`]). Otherwise it would poll nodes
+//!   that cannot grant the lock.
+//!   Test: `tests/sim/simultaneous_tries.rs` `try_does_not_poll_a_minority`.
+//!
+//! ## Telling a holder from a contender
+//!
+//! - A round without grants waits for a quorum of replies ([`Contest::awaits_quorum`]). Otherwise a waiter would
+//!   mistake the holder for a split vote while a node is down, and skip its pauses.
+//!   Test: `tests/sim/refusals/scenes.rs` `missing_nodes_keep_the_pauses`.
+//! - A client does not contest a key that it has seen outlast a round (`src/quorum/sightings.rs`). Otherwise pollers
+//!   would occupy the nodes that a holder on a bare majority needs for its extension.
+//!   Test: `tests/sim/simultaneous_tries.rs` `pollers_leave_room_for_a_bare_holder`.
+//! - A reader's key is recognized by its expiry, because all readers share one id (`src/quorum/sightings.rs`).
+//!   Otherwise a writer that has met one reader would yield to every later one.
+//!   Test: `tests/sim/refusals/scenes.rs` `reader_and_writer_have_a_winner`.
+//! - The winner of a contest soon sets its missing keys (`src/engine/entry/lease/spread.rs`). Otherwise one failed node
+//!   would make it look like a contender.
+//!   Test: `tests/sim/simultaneous_tries.rs` `contested_winner_repairs_only_a_long_hold`.
+//!
+//! ## After a round
+//!
+//! - A try that hung or slow nodes have kept split gets a *rematch*, which is another round without the hung nodes
+//!   ([`Contest::rematch`]). Otherwise all tries would run out of time together.
+//!   Test: `tests/sim/simultaneous_tries.rs` `tries_have_a_winner_just_after_a_hang`.
+//! - A pause precedes the rematch ([`Contest::rematch`]). Otherwise the try would yield to a rival that is just running
+//!   out of time.
+//!   Test: `tests/sim/simultaneous_tries.rs` `tries_have_a_winner_if_one_knows_of_the_hang`.
+//! - A waiter retries after a few round trips, but uses the configured pauses if the vote stays split
+//!   (`src/quorum/acquisition.rs`). Otherwise it would flood the nodes while a failed node hides a holder's quorum.
+//!   Test: `tests/sim/refusals/scenes.rs` `hidden_holder_keeps_the_pauses`.
+//! - A wait that ends during a split vote gets a last try (`src/engine/lock/failed_round.rs`). Otherwise short waits
+//!   could all time out on a free lock.
+//!   Test: `tests/sim/refusals/scenes.rs` `short_waits_have_a_winner`.
+//! - Contenders start no queue on the nodes just before their last tries (`src/engine/lock/wait.rs`). Otherwise its
+//!   reservations would refuse those tries.
+//!   Test: `tests/sim/refusals/scenes.rs` `short_waits_have_a_winner`.
+//! - A last try is repeated through the queue if the client's turn has come (`src/engine/lock/failed_round.rs`).
+//!   Otherwise the client's own reservation would refuse it.
+//!   Test: `tests/sim/refusals/scenes.rs` `short_waits_in_the_queue_have_a_winner`.
+//!
+//! ## Above the engine
+//!
+//! - A try for a set gives up only when it is refused while it holds no lock (`src/api/lock/all/split.rs`). Otherwise
+//!   each contender could win a part of the set, and all would give up.
+//!   Test: `tests/sim/simultaneous_tries.rs` `simultaneous_tries_for_a_set_have_one_winner`.
+//! - A short wait for a set ends with such a try (`src/api/lock/call.rs`). Otherwise it would fail where a single try
+//!   succeeds.
+//!   Test: `tests/sim/refusals/scenes.rs` `short_wait_for_a_set_does_no_worse_than_a_try`.
+//! - Work is skipped only after a read has shown a holder on a quorum (`src/api/lock/skip.rs`). Otherwise a contest
+//!   without a winner would make all contenders skip it.
+//!   Test: `tests/sim/simultaneous_tries.rs` `leftover_keys_are_not_reported_as_a_holder`.
 
 use std::time::Duration;
 

@@ -120,6 +120,14 @@ fn files_and_tests_cited_in_the_docs_exist() {
 }
 
 #[test]
+fn rules_for_split_votes_cite_existing_tests() {
+    let read = |file: &str| fs::read_to_string(root().join(file)).ok();
+    let text = read("src/quorum/contest.rs").unwrap();
+    assert!(references(&text).len() > 15, "the references are not read");
+    assert_eq!(dangling(&text, read), [""; 0]);
+}
+
+#[test]
 fn dangling_test_reference_is_detected() {
     let read = |file: &str| (file == "tests/a.rs").then(|| "fn here() {}".to_owned());
     let text = "`tests/a.rs` `here`, `tests/a.rs`, `x`; `tests/a.rs` `gone` `tests/b.rs` and `y/z`";
