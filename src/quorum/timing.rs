@@ -245,6 +245,20 @@ mod tests {
         assert_eq!(timing.validity(at(5), at(66)), None);
     }
 
+    #[test]
+    fn restored_key_outlasts_the_lease_without_lengthening_it() {
+        let (ms, drift) = (Duration::from_millis, drift(0.01, 2));
+        let timing = Timing::new(ms(1500), drift, ms(50), ms(0)).unwrap();
+        for (left, ttl) in [(ms(500), ms(507)), (ms(5000), ms(5052))] {
+            let repair = timing.with_validity(left, drift);
+            assert_eq!(repair.ttl(), ttl);
+            assert!(
+                (left - ms(1)..=left).contains(&repair.whole()),
+                "{repair:?}"
+            );
+        }
+    }
+
     proptest! {
         /// For any inputs, the validity is at most TTL − elapsed − allowance (P4), and the arithmetic neither wraps nor
         /// panics.

@@ -379,3 +379,57 @@ fn revoked_grant_does_not_count_toward_quorum_and_needs_rollback() {
     let verdict = round.verdict(at(101), all);
     assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}");
 }
+
+/// Only a reading that was already under way can show the earlier gain again.
+#[test]
+fn gain_is_new_unless_asked_for_before_the_last_one() {
+    for (asked, gained) in [(at(99), ms(0)), (at(100), ms(20))] {
+        let mut round = round(3).0.after_gain_at(at(100));
+        round.on_gain(ms(20), asked);
+        assert_eq!((round.started(), round.gained()), (at(100), gained));
+    }
+}
+
+#[test]
+fn unsent_requests_fail_the_round_at_once_and_need_no_rollback() {
+    let (mut round, all) = round(3);
+    (0..2).for_each(|node| round.not_sent(node, Ballot::Failed));
+    assert_eq!(
+        round.verdict(at(100), all),
+        Verdict::Failed(Shortfall::Unavailable)
+    );
+    assert_eq!(round.rollback_nodes(), NodeSet::from_iter([2]));
+}
+
+#[test]
+fn unanswered_repeats_are_contention_and_no_outage() {
+    let (mut round, all) = round(3);
+    round.vote(0, Ballot::Granted);
+    for node in 1..3 {
+        round.vote(node, Ballot::Refused);
+        round.ask_again(node);
+    }
+    assert_eq!(
+        round.verdict(round.expires(), all),
+        Verdict::Failed(Shortfall::Contended)
+    );
+}
+
+/// A caller that took full nodes for contention would skip its work without an alarm.
+#[test]
+fn full_node_delays_the_verdict_only_while_an_outage_is_in_doubt() {
+    use Ballot::{Refused, Unwritable};
+    let [outage, contention] = [Shortfall::Unavailable, Shortfall::Contended].map(Verdict::Failed);
+    for (votes, verdict) in [
+        (&[Unwritable, Refused, Refused][..], Verdict::Open),
+        (&[Unwritable, Unwritable, Refused], Verdict::Open),
+        (&[Unwritable, Unwritable, Refused, Unwritable], outage),
+        (&[Unwritable, Refused, Refused, Refused], contention),
+    ] {
+        let (mut round, all) = round(5);
+        for (node, vote) in votes.iter().enumerate() {
+            round.vote(node, *vote);
+        }
+        assert_eq!(round.verdict(at(110), all), verdict, "{votes:?}");
+    }
+}
