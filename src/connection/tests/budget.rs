@@ -205,3 +205,39 @@ fn new_kind_of_rejection_starts_with_short_pauses() {
         0.5,
     );
 }
+
+/// Each lookup takes 10 s, as when the first two name servers are down. That is longer than a first attempt may take.
+#[test]
+fn very_slow_lookup_is_eventually_awaited() {
+    let mut bench = Bench::new(0);
+    let mut ages = std::collections::HashMap::new();
+    for _ in 0..300 {
+        bench.transport();
+        for socket in &bench.open {
+            *ages.entry(*socket).or_insert(Duration::ZERO) += 10 * STEP;
+        }
+        bench.wait(10 * STEP);
+    }
+    assert!(ages.values().any(|age| age.as_secs() >= 10), "{ages:?}");
+}
+
+/// The other nodes serve the locks, and a fleet's early handshakes would only add to this one's backlog.
+#[test]
+fn stalled_redundant_node_is_dialled_rarely() {
+    let mut bench = Bench::ready();
+    bench.node.settings.is_redundant = true;
+    bench.node.dialler.budget.is_costly = true;
+    bench.ask(1, grant());
+    assert_within(&pauses(&mut bench, accept), 6.0, 12.0);
+}
+
+/// A closing client ends the pause to deliver its last releases.
+#[test]
+fn skipped_pause_starts_one_attempt() {
+    let mut bench = Bench::new(0);
+    bench.transport();
+    reject(FaultKind::Auth)(&mut bench);
+    assert_eq!(bench.transport(), []);
+    (0..2).for_each(|_| bench.node.skip_pause(bench.now));
+    assert_eq!(bench.transport(), [Transport::Connect]);
+}

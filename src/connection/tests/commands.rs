@@ -396,3 +396,24 @@ fn server_errors_map_to_fault_kinds() {
         );
     }
 }
+
+/// A waiter that subscribes after a watcher of the same key would otherwise poll for lack of a confirmation.
+#[test]
+fn second_subscriber_is_confirmed_without_a_command() {
+    let mut bench = Bench::ready();
+    bench.ask(1, Op::Subscribe { key: key("job") });
+    let channel = bulk(&bench.words()[0][1]);
+    bench.says(&format!(">3\r\n{}{channel}:1\r\n", bulk("subscribe")));
+    bench.events();
+    bench.ask(2, Op::Subscribe { key: key("job") });
+    assert!(bench.commands().is_empty());
+    assert!(bench.events().contains(&Event::Subscribed(key("job"))));
+}
+
+#[test]
+fn request_during_a_slow_lookup_names_it() {
+    let mut bench = Bench::new(0);
+    bench.node.on_slow_lookup();
+    bench.ask(1, grant());
+    assert_eq!(bench.answers(), [(1, Reply::NotSent(Fault::slow_lookup()))]);
+}

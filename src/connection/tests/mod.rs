@@ -24,6 +24,7 @@ mod proxies;
 #[cfg(unix)]
 mod real_server;
 mod release_batches;
+mod stalls;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 const PREFIX: &[u8] = b"q:";
@@ -252,7 +253,7 @@ fn release_of(name: &str, until: Instant) -> Op {
     }
 }
 
-fn extend() -> Op {
+pub(super) fn extend() -> Op {
     Op::Extend {
         key: key("job"),
         owner: owner(1),

@@ -202,3 +202,69 @@ fn lost_replica_is_probed_at_once_after_a_stall() {
     assert_eq!(bench.transport(), [Transport::Close, Transport::Connect]);
     assert_eq!(bench.answers(), []);
 }
+
+/// Lets the next probe reach the server with `run_id`. The connection's own server is "abc".
+fn probe_reaches(bench: &mut Bench, run_id: &str) {
+    let identity = introduction(MARKER).replace("abc", run_id);
+    if accept(bench) == ["HELLO", "INFO"] {
+        answer_as(bench, run_id);
+        bench.says(&identity);
+    } else {
+        bench.says(&format!("%0\r\n{identity}{TIME}"));
+    }
+    bench.wait(Duration::ZERO);
+}
+
+/// One probe has found another server, and the next is too slow to confirm the move. Other clients may be using the new
+/// server already, so the old one's reply must not count.
+#[test]
+fn reply_is_discarded_while_a_move_is_unconfirmed() {
+    for (found, fault) in [("abc", None), ("xyz", Some(FaultKind::NotServing))] {
+        let mut bench = holder("");
+        bench.wait(40 * SECOND);
+        bench.ask(1, extend());
+        assert_eq!(bench.commands()[..2], ["TIME", "INFO"]);
+        let (replication, marker) = (bulk("connected_slaves:0"), bulk(MARKER));
+        bench.says(&format!("{TIME}{replication}:1\r\n{marker}"));
+        assert_eq!(bench.answers(), []);
+        probe_reaches(&mut bench, found);
+        bench.wait(TIMEOUT);
+        assert_eq!(bench.node.run_id(), Some("abc"));
+        assert_eq!(kind(&bench.answers()[0].1), fault, "{found}");
+    }
+}
+
+/// The engine must hear of the old connection's end, because its subscriptions and places in queues end with it.
+#[test]
+fn move_is_confirmed_without_pauses_and_reported_as_a_reconnect() {
+    let mut bench = holder("");
+    probe_reaches(&mut bench, "xyz");
+    let noticed = bench.now;
+    (0..2).for_each(|_| probe_reaches(&mut bench, "xyz"));
+    assert_eq!((bench.node.run_id(), bench.now), (Some("xyz"), noticed));
+    assert!(matches!(
+        bench.events()[..],
+        [Event::Disconnected(_), Event::Ready(_), ..]
+    ));
+}
+
+#[test]
+fn load_balancer_is_logged_once() {
+    let mut bench = holder("");
+    for run_id in ["xyz", "abc", "xyz", "abc"] {
+        probe_reaches(&mut bench, run_id);
+    }
+    assert_eq!(notices(&mut bench), [Notice::SeveralServers]);
+}
+
+/// The address may have moved to a server that is still starting.
+#[test]
+fn refused_probe_is_repeated_soon() {
+    let mut bench = holder("");
+    bench.wait(25 * SECOND);
+    assert!(bench.dials_beside());
+    bench.socket = bench.open[1];
+    bench.fail(FaultKind::ConnectionRefused);
+    bench.wait(4 * SECOND);
+    assert!(bench.dials_beside());
+}

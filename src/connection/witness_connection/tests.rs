@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use super::*;
-use crate::connection::tests::{MARKER, TIME, bulk, commands, introduction};
+use crate::connection::tests::{MARKER, TIME, bulk, commands, extend, introduction};
 use crate::connection::{Settings, WitnessSettings};
-use crate::proto::Locator;
+use crate::proto::{Event, Locator, Reply, Request, Source};
 
 /// A server: its reply to a command, or `None` if it is silent.
 type Server = fn(&[String]) -> Option<String>;
@@ -42,6 +42,8 @@ struct Scene {
     other: Server,
     /// The server of each socket that was ever dialled.
     dialled: HashMap<SocketId, Server>,
+    /// The marker that the primary shows to a new connection.
+    marker: &'static str,
     now: Instant,
 }
 
@@ -74,6 +76,7 @@ impl Scene {
             listed,
             other,
             dialled: HashMap::new(),
+            marker: MARKER,
             now,
         }
     }
@@ -89,9 +92,13 @@ impl Scene {
         self.node.connected_primary().map(|primary| &*primary.host)
     }
 
-    /// Runs for so many seconds, and wakes the witness only when it asks for that. Servers answer at once.
     fn run(&mut self, seconds: u64) {
-        let end = self.now.after(Duration::from_secs(seconds));
+        self.run_for(Duration::from_secs(seconds));
+    }
+
+    /// Runs for `span`, and wakes the witness only when it asks for that. Servers answer at once.
+    fn run_for(&mut self, span: Duration) {
+        let end = self.now.after(span);
         loop {
             // The longest chain without a timer is a handshake and a verification, of two rounds each.
             for _ in 0..6 {
@@ -139,7 +146,11 @@ impl Scene {
             self.node.connected(id, Credentials::default(), self.now);
             let count = self.node.outgoing(id).len();
             self.node.sent(id, count);
-            let replies = format!("%1\r\n+proto\r\n:3\r\n{}{TIME}", introduction(MARKER));
+            // The marker counts only beside the address at which it was written, which is two fields further on.
+            let (none, address) = (bulk(""), bulk(&self.node.primary().unwrap().to_string()));
+            let identity =
+                introduction(self.marker).replacen(&none.repeat(2), &format!("{none}{address}"), 1);
+            let replies = format!("%1\r\n+proto\r\n:3\r\n{identity}{TIME}");
             self.node.room(id)[..replies.len()].copy_from_slice(replies.as_bytes());
             self.node.received(id, replies.len(), self.now);
         }
@@ -227,4 +238,119 @@ fn announced_address_must_lead_to_the_member() {
         scene.run(2);
         assert_eq!((scene.dialled.len(), scene.primary()), (2, Some(primary)));
     }
+}
+
+impl Scene {
+    fn events(&mut self) -> Vec<Event> {
+        std::iter::from_fn(|| self.node.poll_event()).collect()
+    }
+
+    /// Makes the sentinel name a promoted replica, which has a marker of its own.
+    fn fail_over(&mut self) {
+        self.dialled.insert(1, NAMES_NEW);
+        self.marker = "1 abc 2000 1000";
+    }
+
+    /// Asks for an extension, and returns the reason if it is not sent.
+    fn refuses_extension(&mut self) -> Option<FaultKind> {
+        self.node.request(
+            Request {
+                id: 1,
+                op: extend(),
+            },
+            self.now,
+        );
+        self.events().into_iter().find_map(|event| match event {
+            Event::Reply {
+                reply: Reply::NotSent(fault),
+                ..
+            } => Some(fault.kind()),
+            _ => None,
+        })
+    }
+}
+
+/// Until the switchover ends, the old primary may grant the lock to a client that still counts it (P29).
+#[test]
+fn new_primary_extends_no_lease_during_the_switchover() {
+    let mut scene = Scene::with_sentinel();
+    assert_eq!(scene.refuses_extension(), None);
+    scene.fail_over();
+    scene.run(1);
+    assert_eq!(scene.primary(), Some("new"));
+    assert_eq!(scene.refuses_extension(), Some(FaultKind::Restarting));
+    scene.run(2);
+    assert_eq!(scene.refuses_extension(), None);
+}
+
+/// The engine names that server in its errors.
+#[test]
+fn each_primary_is_announced() {
+    let mut scene = Scene::with_sentinel();
+    scene.fail_over();
+    scene.run(1);
+    let hosts = scene.events().into_iter().filter_map(|event| match event {
+        Event::Primary(Some(source)) => match &*source {
+            Source::Primary { address, .. } => Some(address.host.to_string()),
+            _ => None,
+        },
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(hosts), ["old", "new"]);
+}
+
+#[test]
+fn suspected_failover_is_followed_before_the_next_round() {
+    let mut scene = Scene::with_sentinel();
+    scene.fail_over();
+    scene.witness.ask_now();
+    scene.run_for(ASK_EVERY / 5);
+    assert_eq!(scene.primary(), Some("new"));
+}
+
+#[test]
+fn unreachable_witness_fails_the_node_at_once_with_its_cause() {
+    let mut scene = Scene::new(Locator::Service("main".into()), SILENT, SILENT);
+    scene
+        .witness
+        .disconnected(1, Fault::slow_lookup(), scene.now);
+    scene.run(0);
+    let events = scene.events();
+    assert!(
+        matches!(&events[..], [Event::Down(why)] if why.is_slow_lookup()),
+        "{events:?}"
+    );
+}
+
+#[test]
+fn witness_that_hangs_up_after_each_answer_is_not_flooded() {
+    let mut scene = Scene::with_sentinel();
+    for _ in 0..200 {
+        let newest = scene.dialled.len() as SocketId;
+        scene
+            .witness
+            .disconnected(newest, FaultKind::ConnectionLost.into(), scene.now);
+        scene.run_for(Duration::from_millis(10));
+    }
+    assert!(
+        (3..20).contains(&scene.dialled.len()),
+        "{}",
+        scene.dialled.len()
+    );
+}
+
+/// The first answer on a routine new connection takes so long that it no longer confirms the primary.
+#[test]
+fn slow_redial_does_not_cost_the_primary() {
+    let mut scene = Scene::with_sentinel();
+    scene.node.set_activity(Activity::Holding);
+    scene.listed = SILENT;
+    while scene.dialled.len() == 1 {
+        scene.run(1);
+    }
+    scene.run(3);
+    scene.events();
+    scene.dialled.insert(2, NAMES_OLD);
+    scene.run(1);
+    assert_eq!(scene.events(), []);
 }
