@@ -37,3 +37,19 @@ impl Alarms {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abandoned_alarms_do_not_pile_up() {
+        let (mut alarms, at) = (Alarms::default(), Instant::from_nanos(1));
+        let (reply, mut awaited) = oneshot::channel();
+        alarms.set(at, reply);
+        (0..1000).for_each(|_| alarms.set(at, oneshot::channel().0));
+        assert!(alarms.pending.len() < 100);
+        alarms.fire(at);
+        assert_eq!(awaited.try_recv(), Ok(()));
+    }
+}

@@ -250,6 +250,19 @@ mod tests {
         }
     }
 
+    /// The client's thread may be starved, so the first caller to notice an expiry wakes the other tasks.
+    #[test]
+    fn expiry_that_a_caller_notices_wakes_the_others() {
+        let hold = Hold::endless();
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        let waker = Waker::from(Arc::clone(&woken));
+        let context = Context::from_waker(&waker);
+        assert!(hold.poll_loss(&mut None, &context).is_pending());
+        hold.shorten(Clock::Boot.now());
+        assert_eq!(hold.loss(), Some(Loss::Expired));
+        assert!(woken.0.load(SeqCst));
+    }
+
     #[test]
     fn paused_caller_thread_does_not_block_marking_its_lock_as_lost() {
         let hold = Hold::endless();

@@ -207,6 +207,14 @@ mod tests {
         Schedule::granted(at(0), at(901), Some(ms(300)), max_hold.map(ms))
     }
 
+    /// A set extends its first locks while it waits for the others, even if its caller has turned extension off.
+    #[test]
+    fn holder_without_extension_inherits_none() {
+        let mut lease = lease(None);
+        lease.handed_over(at(100), false, None);
+        assert_eq!(lease.step(at(300)), Step::Sleep(at(900)));
+    }
+
     #[test]
     fn lease_sleeps_until_extension_is_due() {
         let lease = lease(None);

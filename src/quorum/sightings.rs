@@ -60,3 +60,27 @@ impl Sightings {
         is_found
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::tests::{at, ms};
+    use crate::quorum::{Ballot, Drift, Quorum, Timing};
+
+    /// While a node is down, every holder of a busy lock is a new rival.
+    #[test]
+    fn long_outage_needs_bounded_memory() {
+        let (quorum, drift) = (Quorum::of(3), Drift::new(0.0, ms(0)).unwrap());
+        let timing = Timing::new(ms(1000), drift, ms(50), ms(0)).unwrap();
+        let mut round = Round::begin(at(0), quorum, timing);
+        round.vote(0, Ballot::Refused);
+        round.vote(1, Ballot::Failed);
+        round.vote(2, Ballot::Granted);
+        let (mut sightings, mut contest) = (Sightings::default(), Contest::new(quorum, 1, true));
+        for rival in 2..5_000 {
+            contest.refused(0, rival, None);
+            assert!(!sightings.finds_holder(0, &contest, &round, at(1)));
+        }
+        assert!((1..=MAX_SIGHTINGS).contains(&sightings.0.len()));
+    }
+}

@@ -263,3 +263,35 @@ fn fast_clock_is_logged_once() {
         1
     );
 }
+
+/// The readings arrive before the lease's timer has fired.
+#[test]
+fn gain_after_the_deadline_is_not_blamed_for_the_loss() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    scene.clock.set(scene.now().after(ms(1000)));
+    let (sent, time) = (scene.now(), Duration::from_secs(1_005));
+    (0..3).for_each(|node| scene.event(node, Event::Time { sent, time }));
+    assert_eq!(won.claim.hold.loss(), Some(Loss::Expired));
+}
+
+/// The node that has jumped has expired its keys early, whatever small steps the other clocks have made.
+#[test]
+fn small_gains_do_not_excuse_a_jump() {
+    let mut scene = guarded();
+    let _won = scene.held();
+    for (node, time) in [1_005_000, 1_000_030, 1_000_030]
+        .map(ms)
+        .into_iter()
+        .enumerate()
+    {
+        let sent = scene.now();
+        scene.event(node, Event::Time { sent, time });
+    }
+    scene.after(ms(200));
+    let nodes = scene.engine.statuses(scene.now());
+    assert_eq!(
+        Vec::from_iter(nodes.iter().map(NodeStatus::votes)),
+        [false, true, true]
+    );
+}

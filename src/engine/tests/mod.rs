@@ -17,8 +17,12 @@ mod acquire;
 mod clocks;
 mod extend;
 mod nodes;
+mod queue;
 mod random;
+mod recovery;
+mod refusals;
 mod release;
+mod reports;
 mod sets;
 mod shared;
 mod tickets;
@@ -60,6 +64,24 @@ pub(super) fn terms() -> Terms {
     }
 }
 
+fn manual_terms() -> Terms {
+    Terms {
+        extend_every: None,
+        ..terms()
+    }
+}
+
+/// The identity of a server that has had its data for a long time.
+fn identity(node: usize) -> NodeIdentity {
+    NodeIdentity {
+        run_id: Some(format!("server {node}").into()),
+        since: ms(1),
+        data_age: ms(1_000_000),
+        founded: ms(1_000_000),
+        ..NodeIdentity::default()
+    }
+}
+
 impl Scene {
     /// An engine whose nodes are all connected and count towards a quorum.
     fn new() -> Self {
@@ -73,14 +95,24 @@ impl Scene {
     }
 
     fn with_guard(guard: RestartGuard) -> Self {
+        Scene::with_config(|config| config.guard = guard)
+    }
+
+    fn connected_with(change: impl FnOnce(&mut EngineConfig)) -> Self {
+        let mut scene = Scene::with_config(change);
+        (0..scene.engine.common.quorum.nodes()).for_each(|node| scene.connect(node));
+        scene
+    }
+
+    fn with_config(change: impl FnOnce(&mut EngineConfig)) -> Self {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
-        let rules = EngineConfig {
+        let mut rules = EngineConfig {
             shared: None,
             reporter: None,
             wall_clock: |_| Duration::ZERO,
             names: ["a", "b", "c"].map(Arc::from).into(),
             queue_prefix: None,
-            guard,
+            guard: RestartGuard::Off,
             restart_delay: ms(5000),
             drift: Drift::new(0.0, ms(0)).expect("no drift"),
             fencing: true,
@@ -89,6 +121,7 @@ impl Scene {
             node_timeout: ms(50),
             patience: ms(2000),
         };
+        change(&mut rules);
         let mut last = 0;
         let random = Random {
             owner: Box::new(move || {
@@ -111,17 +144,10 @@ impl Scene {
     }
 
     fn connect(&mut self, node: usize) {
-        let identity = NodeIdentity {
-            run_id: Some(format!("server {node}").into()),
-            since: ms(1),
-            data_age: ms(1_000_000),
-            founded: ms(1_000_000),
-            ..NodeIdentity::default()
-        };
         let sent = self.now();
         let time = Duration::from_secs(1_000);
         self.event(node, Event::Time { sent, time });
-        self.event(node, Event::Ready(identity.into()));
+        self.event(node, Event::Ready(identity(node).into()));
     }
 
     fn event(&mut self, node: usize, event: Event) {
@@ -199,6 +225,48 @@ impl Scene {
             let (id, reply) = (*id, reply(*node, op));
             self.event(*node, Event::Reply { id, reply });
         }
+    }
+
+    /// Answers requests and confirms subscriptions until the engine makes no more. Returns the requests.
+    fn serve(&mut self, reply: impl Fn(usize, &Op) -> Reply) -> Vec<(usize, Request)> {
+        let mut served = Vec::new();
+        while let Some((node, request)) = self.engine.poll_request() {
+            assert!(served.len() < 10_000, "a busy loop");
+            let (id, reply) = (request.id, reply(node, &request.op));
+            self.event(node, Event::Reply { id, reply });
+            if let Op::Subscribe { key } = &request.op {
+                self.event(node, Event::Subscribed(Arc::clone(key)));
+            }
+            served.push((node, request));
+        }
+        served
+    }
+
+    /// Serves the engine for `span`, in steps of 100 ms. Returns the requests.
+    fn run(
+        &mut self,
+        span: Duration,
+        reply: impl Fn(usize, &Op) -> Reply,
+    ) -> Vec<(usize, Request)> {
+        self.step();
+        let mut served = self.serve(&reply);
+        for _ in 0..span.as_millis() / 100 {
+            self.after(ms(100));
+            served.extend(self.serve(&reply));
+        }
+        served
+    }
+
+    /// Acquires `count` locks other than the usual one.
+    fn hold_many(&mut self, count: usize) -> Vec<Acquired> {
+        let hold = |number: usize| {
+            let (_, mut outcome) =
+                self.enter_for(&number.to_string(), false, terms(), Wait::Forever, None);
+            self.step();
+            self.serve(took);
+            *outcome.try_recv().expect("an answer").expect("the lock")
+        };
+        (0..count).map(hold).collect()
     }
 
     /// Acquires the lock, with grants from all nodes.

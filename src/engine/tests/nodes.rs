@@ -113,3 +113,14 @@ fn restored_key_delays_the_vote_of_a_replacement() {
         assert_eq!(scene.engine.common.nodes.voters(sent).contains(0), votes);
     }
 }
+
+#[test]
+fn outage_is_dated_by_its_first_failure() {
+    let mut scene = Scene::new();
+    scene.after(ms(5000));
+    for _ in 0..3 {
+        scene.event(0, Event::Down(refused()));
+        scene.after(ms(100));
+    }
+    assert_eq!(scene.engine.statuses(scene.now())[0].since, ms(300));
+}

@@ -501,3 +501,39 @@ fn finished_read_lock_tries_do_not_accumulate_in_client_state() {
     let overdue = scene.engine.table.entries_mut();
     assert_eq!(overdue.map(|it| it.overdue.len()).sum::<usize>(), 0);
 }
+
+/// The downgrade arrives after its lease has ended. It must not make the next holder a reader in the client's eyes.
+#[test]
+fn downgrade_by_a_former_holder_admits_no_reader() {
+    let mut scene = Scene::new();
+    let hold = scene.held().claim.id;
+    scene.run(ms(100), took);
+    let _writer = scene.held();
+    let reply = oneshot::channel().0;
+    scene.handle.send(Command::Downgrade { hold, reply });
+    let (_, mut reader) = scene.enter_for("job", true, terms(), Wait::For(ms(0)), None);
+    scene.step();
+    let error = reader.try_recv().unwrap().err().unwrap();
+    assert!(error.attempt().unwrap().is_held_here(), "{error}");
+}
+
+/// Two readers' rounds run side by side, and the first refusal has already scheduled the next round.
+#[test]
+fn readers_try_is_not_delayed_by_a_waiting_reader() {
+    let mut scene = Scene::new();
+    let _waiting = scene.enter_for("job", true, terms(), Wait::Forever, None);
+    let mut once = terms();
+    once.retry.attempts = std::num::NonZeroU32::new(1);
+    let (_, mut outcome) = scene.enter_for("job", true, once, Wait::Forever, None);
+    scene.step();
+    let rounds = scene.requests();
+    assert_eq!(kinds(&rounds), "GGGGGG");
+    for (node, Request { id, op }) in rounds {
+        let reply = held_for(ms(700))(node, &op);
+        scene
+            .engine
+            .event(node, Event::Reply { id, reply }, scene.now());
+    }
+    scene.engine.on_sent();
+    assert!(outcome.try_recv().unwrap().err().unwrap().is_contended());
+}

@@ -230,3 +230,55 @@ fn lease_ticket_is_accepted_only_if_a_fencing_counter_reached_its_token() {
         assert!(!kinds(&scene.requests()).contains('L'), "the lease stays");
     }
 }
+
+/// The ticket's holder may attach the lease again elsewhere, and relies on its keys until then.
+#[test]
+fn client_dropped_while_attaching_keeps_the_lease() {
+    let mut scene = Scene::new();
+    let _caller = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.step();
+    // This drops the handle through which the call was made.
+    scene.handle = Handle::new(mpsc::unbounded_channel().0, None);
+    assert_eq!(kinds(&scene.serve(took)), "ERERER");
+    scene
+        .engine
+        .command(Command::Close(oneshot::channel().0), scene.now());
+    scene.step();
+    assert_eq!(kinds(&scene.requests()), "");
+}
+
+/// Nobody receives the ticket, so nobody else could release the lease.
+#[test]
+fn cancelled_detach_releases_the_lock() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    let (hold, reply) = (won.claim.id, oneshot::channel().0);
+    won.claim.end(Command::Secret {
+        hold,
+        detach: true,
+        reply,
+    });
+    scene.step();
+    assert_eq!(kinds(&scene.requests()), "LLL");
+}
+
+#[test]
+fn small_clock_gain_shortens_a_renewal_without_repeating_it() {
+    let mut scene = Scene::new();
+    let (reply, mut renewed) = oneshot::channel();
+    let spec = Spec::new("", b"job", false, Arc::new(terms()));
+    let secret = secret(77).unwrap();
+    scene.handle.send(Command::Renew(Box::new(command::Renew {
+        spec,
+        secret,
+        reply,
+    })));
+    scene.step();
+    let round = scene.requests();
+    scene.answer(&round[..1], took);
+    let (sent, time) = (scene.now(), ms(1_000_030));
+    scene.event(1, Event::Time { sent, time });
+    scene.answer(&round[1..], took);
+    let validity = renewed.try_recv().unwrap().unwrap().since(sent);
+    assert!((ms(960)..=ms(970)).contains(&validity), "{validity:?}");
+}

@@ -253,3 +253,18 @@ fn refusal_from_before_an_outage_is_not_reported_after_it() {
         ));
     }
 }
+
+#[test]
+fn subscription_ends_with_its_last_watcher() {
+    let mut scene = Scene::new();
+    let signals = [(); 2].map(|()| Signal::new(Arc::from(&b"{job}"[..])));
+    for signal in &signals {
+        scene.handle.send(Command::Watch(Arc::clone(signal)));
+    }
+    scene.run(ms(100), took);
+    let requests = signals.map(|signal| {
+        scene.handle.send(Command::Unwatch(signal));
+        kinds(&scene.run(ms(100), took))
+    });
+    assert_eq!(requests, ["", "UUU"]);
+}

@@ -116,3 +116,14 @@ fn large_drift_is_tracked_early_over_a_slow_link() {
     assert!(estimates(0.08)[0].at_least() > 0.06);
     assert_eq!(estimates(0.008), []);
 }
+
+/// Over one second, round trips of 40 ms would hide a rate of 0.8 %.
+#[test]
+fn tracker_measures_a_distant_clock_precisely() {
+    let mut tracker = RateTracker::default();
+    let readings = read(&[(20_000, 20_000); 1500], |time| time * 1.008);
+    let rate = readings
+        .into_iter()
+        .find_map(|reading| tracker.add(reading, 0.01));
+    assert!(rate.unwrap().at_least() > 0.005, "{rate:?}");
+}

@@ -79,3 +79,20 @@ impl HolderCalls {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A holder that selects on `expiring` in a loop abandons a warning in each iteration.
+    #[test]
+    fn abandoned_warnings_do_not_pile_up() {
+        let (mut calls, before) = (HolderCalls::default(), Duration::from_secs(1));
+        let (reply, mut awaited) = oneshot::channel();
+        calls.add_warning(before, reply);
+        (0..1000).for_each(|_| calls.add_warning(before, oneshot::channel().0));
+        assert!(calls.warnings.len() < 100);
+        calls.warn(before);
+        assert_eq!(awaited.try_recv(), Ok(()));
+    }
+}

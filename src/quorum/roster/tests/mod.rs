@@ -352,3 +352,53 @@ fn overlap_with_a_replaced_server_is_deducted() {
         assert_eq!(roster.counts_from(2), Some(at(now + wait)), "{age}");
     }
 }
+
+/// Two nodes lose their data, and a client that never knew them records them as a new set. This client saw one of them
+/// before, and so knows that leases may be missing on both.
+#[test]
+fn founding_record_of_a_used_set_gives_no_votes() {
+    let mut roster = roster(RestartGuard::Auto);
+    roster.read(0, reading("a", 3600), at(0));
+    for (node, id) in ["x", "y"].into_iter().enumerate() {
+        let founders = vec!["x".into(), "y".into()];
+        roster.read(
+            node,
+            NodeIdentity {
+                founders,
+                ..reading(id, 0)
+            },
+            at(10),
+        );
+    }
+    assert_eq!(counted(&mut roster, at(10)), [0usize; 0]);
+    assert_eq!(counted(&mut roster, at(72)), [0, 1]);
+}
+
+/// Without a marker, the next reading could not show that the node has lost data in between.
+#[test]
+fn unmarked_node_loses_its_vote_with_its_connection() {
+    let mut roster = roster(RestartGuard::Auto);
+    for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
+        roster.read(
+            node,
+            NodeIdentity {
+                is_provisional: node == 0,
+                ..reading(id, 0)
+            },
+            at(0),
+        );
+    }
+    assert_eq!(counted(&mut roster, at(0)), [0, 1, 2]);
+    (0..2).for_each(|node| roster.forget_provisional(node, at(1)));
+    assert_eq!(counted(&mut roster, at(1)), [1, 2]);
+}
+
+#[test]
+fn founding_record_is_written_once() {
+    let mut roster = roster(RestartGuard::Auto);
+    for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
+        roster.read(node, reading(id, 0), at(0));
+    }
+    assert!(roster.take_record().unwrap().complete);
+    assert_eq!(roster.take_record(), None);
+}
