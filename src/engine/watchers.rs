@@ -47,9 +47,6 @@ impl Watchers {
 
     #[inline]
     pub(super) fn on_event(&mut self, node: usize, event: &Event) {
-        if self.0.is_empty() {
-            return;
-        }
         match event {
             // A new subscription also wakes the watchers, because the key may have changed before it began.
             Event::Subscribed(key) | Event::Notification { key, .. } => {

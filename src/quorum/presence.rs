@@ -161,9 +161,6 @@ impl Presence {
     /// How long before `deadline` the keys cease to be a quorum. The result is at most `gain`, because the lease was
     /// valid until `deadline` before, also if it rests on keys whose times only the previous holder knew.
     fn shortfall(&self, deadline: Instant, gain: Duration) -> Duration {
-        if gain.is_zero() {
-            return gain;
-        }
         let mut times = SmallVec::<[Instant; 5]>::from_slice(&self.ours_until);
         self.lapsed.iter().for_each(|node| times[node] = NEVER);
         times.sort_unstable();

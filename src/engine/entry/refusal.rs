@@ -170,9 +170,6 @@ impl Refusal {
 /// not failed. Such a node stays reported as timed out only if the quorum was unavailable and the other nodes' failures
 /// do not explain that.
 fn excuse_connecting(why: Shortfall, votes: &mut [Vote]) {
-    if votes.iter().all(|vote| vote.fault().is_none()) {
-        return;
-    }
     let has_failed = |vote: &&Vote| vote.fault().is_some() && !vote.is_unconnected();
     let others_decide = votes.iter().filter(has_failed).count() > Quorum::of(votes.len()).spare();
     if others_decide || why != Shortfall::Unavailable {
