@@ -47,6 +47,30 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: rm -rf .git && cargo +stable test --locked
 
+  # A test must notice each mutation of the lines that a pull request changes in the core. See .cargo/mutants.toml.
+  mutants:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    env:
+      # Each mutant is a rebuild.
+      CARGO_INCREMENTAL: "1"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The checkout is a merge commit, whose first parent is the base.
+          fetch-depth: 2
+      - run: rustup toolchain install stable --profile minimal --no-self-update
+      - run: rustup default stable
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-mutants
+      - run: git diff HEAD^ HEAD >"$RUNNER_TEMP/change.diff"
+      # Exit code 3 says that a mutant made a test hang, which counts as noticed. It can hide missed mutants.
+      - run: |
+          cargo mutants --in-place --in-diff "$RUNNER_TEMP/change.diff" || [ $? -eq 3 ]
+          [ ! -s target/mutants.out/missed.txt ]
+
   # This runs the README's two commands. scripts/test leaves out what needs Linux, and says so.
   macos:
     runs-on: macos-15
