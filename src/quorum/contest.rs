@@ -45,7 +45,7 @@
 //!   Test: `tests/sim/refusals/scenes.rs` `missing_nodes_keep_the_pauses`.
 //! - A client does not contest a key that it has seen outlast a round (`src/quorum/sightings.rs`). Otherwise pollers
 //!   would occupy the nodes that a holder on a bare majority needs for its extension.
-//!   Test: `tests/sim/simultaneous_tries.rs` `pollers_leave_room_for_a_bare_holder`.
+//!   Test: `tests/sim/simultaneous_tries.rs` `key_that_outlasts_a_round_is_not_contested_again`.
 //! - A reader's key is recognized by its expiry, because all readers share one id (`src/quorum/sightings.rs`).
 //!   Otherwise a writer that has met one reader would yield to every later one.
 //!   Test: `tests/sim/refusals/scenes.rs` `reader_and_writer_have_a_winner`.

@@ -41,10 +41,15 @@ impl Sightings {
         }
         let mut is_found = false;
         for rival in contest.blockers(round) {
+            let expiry = contest.expiry_of(rival);
+            // The refusal of a plain grant has no expiry, and so does not identify a reader. That of a repeat does.
+            if rival == READERS && expiry.is_none() {
+                continue;
+            }
             let timeout = round.timing().node_timeout();
             let new = Sighting {
                 settled: now.after(timeout),
-                key_expires: now.after(contest.expiry_of(rival).unwrap_or_default()),
+                key_expires: now.after(expiry.unwrap_or_default()),
             };
             let first = self.0.entry((register, rival)).or_insert(new);
             // All readers share an id, so only its expiry tells a new reader's key from the one that was seen before.

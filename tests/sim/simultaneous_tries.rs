@@ -389,3 +389,33 @@ fn contested_winner_repairs_only_a_long_hold() {
     run(&world, ms(100));
     assert_eq!(world.cluster().copies("job"), 3);
 }
+
+/// The first try takes the key for a contender's, and occupies the free node while it asks again. A holder would need
+/// that node for its extension, so later tries give it back at once.
+#[test]
+fn key_that_outlasts_a_round_is_not_contested_again() {
+    for is_reader in [false, true] {
+        let world = world(3);
+        let (holder, me) = (process(&world, TTL), process(&world, TTL));
+        let lock = holder.1.lock("job");
+        let lock = if is_reader { lock.shared() } else { lock };
+        let _held = finish(&world, &world.spawn(holder.0, lock.acquire()), TTL).unwrap();
+        run(&world, ms(10));
+        if !is_reader {
+            // Every try outranks this owner, as it does any reader.
+            world.server(0).overwrite("job", &"00000001".repeat(5), TTL);
+        }
+        world.server(1).kill();
+        world.server(2).delete("job");
+        run(&world, ms(100));
+        let is_contested = [(); 3].map(|()| {
+            let attempt = world.spawn(me.0, me.1.lock("job").try_acquire());
+            run(&world, ms(20));
+            let is_occupied = world.server(2).owner_of("job").is_some();
+            assert!(finish(&world, &attempt, TTL).unwrap_err().is_contended());
+            run(&world, NODE_TIMEOUT);
+            is_occupied
+        });
+        assert_eq!(is_contested, [true, false, false], "reader: {is_reader}");
+    }
+}
