@@ -36,7 +36,7 @@
 //!   Test: `tests/sim/simultaneous_tries.rs` `repeats_are_paced`.
 //! - A try stops repeating while only a minority has answered ([`Contest::next_move`]). Otherwise it would poll nodes
 //!   that cannot grant the lock.
-//!   Test: `tests/sim/simultaneous_tries.rs` `try_does_not_poll_a_minority`.
+//!   Test: `src/quorum/contest/tests.rs` `try_saves_its_repeats_until_a_quorum_has_answered`.
 //!
 //! ## Telling a holder from a contender
 //!

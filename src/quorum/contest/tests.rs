@@ -1,7 +1,8 @@
-//! Tests of how a round's refusals are classified.
+//! Tests of how a round's refusals are classified, and of the requests that follow.
 
 use super::*;
-use crate::quorum::tests::ms;
+use crate::quorum::tests::{at, ms};
+use crate::quorum::{Ballot, Drift, Timing};
 
 const ME: ContenderId = 50;
 
@@ -96,4 +97,52 @@ fn later_grant_overrides_earlier_refusal() {
         first: true,
     };
     assert_eq!(standing(&[0, 1], &[(0, 7), (1, 7), (2, 7)]), split);
+}
+
+/// A try with a timeout of 100 ms, which a rival with a smaller id has refused on node 0.
+fn refused_try(nodes: usize) -> (Contest, Round) {
+    let (quorum, drift) = (Quorum::of(nodes), Drift::new(0.0, ms(0)).unwrap());
+    let timing = Timing::new(ms(1000), drift, ms(100), ms(0)).unwrap();
+    let mut round = Round::begin(at(0), quorum, timing);
+    (0..nodes).for_each(|node| round.sent(node));
+    round.vote(0, Ballot::Refused);
+    let mut contest = Contest::new(quorum, ME, true);
+    contest.refused(0, 7, None);
+    (contest, round)
+}
+
+/// A node that was asked again just before the end has had no time to answer, and the rematch needs it.
+#[test]
+fn rematch_leaves_out_only_nodes_that_had_time_to_answer() {
+    for (asked, left_out) in [(at(10), set(&[0])), (at(90), set(&[]))] {
+        let (mut contest, mut round) = refused_try(3);
+        round.vote(1, Ballot::Granted);
+        round.vote(2, Ballot::Failed);
+        round.ask_again(0);
+        contest.asked(set(&[0]), &round, asked);
+        let rematch = contest.rematch(
+            &round,
+            Shortfall::Contended,
+            set(&[]),
+            |_, _| false,
+            at(100),
+        );
+        assert_eq!(rematch.unwrap().leaves_out, left_out);
+    }
+}
+
+/// Of five nodes, one has granted, two are down and one is silent. Winning the rival's node would not be enough.
+#[test]
+fn try_saves_its_repeats_until_a_quorum_has_answered() {
+    let (mut contest, mut round) = refused_try(5);
+    round.vote(1, Ballot::Granted);
+    (2..4).for_each(|node| round.vote(node, Ballot::Failed));
+    for now in (1..90).map(at) {
+        if contest.next_move(&round, now) == Move::Ask {
+            contest.asked(set(&[0]), &round, now);
+        }
+    }
+    assert_eq!(contest.retries, MAX_RETRIES);
+    round.vote(4, Ballot::Granted);
+    assert_eq!(contest.next_move(&round, at(90)), Move::Ask);
 }
