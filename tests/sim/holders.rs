@@ -206,18 +206,24 @@ fn one_report_names_all_locks() {
 
 #[test]
 fn semaphore_waiter_is_named_beside_the_first_permit_only() {
-    let world = world(1);
-    let [holder, waiter] = ["off", "waiter"].map(|name| start(&world, name));
-    let permits = [0, 1, 2, 3, 4, 5, 6, 7].map(|number| format!("uploads/{number}"));
-    let all = holder.1.lock_all(permits.clone());
-    let _held = call(&world, &holder, async move |_| all.await.unwrap());
-    let permit = waiter.1.semaphore("uploads", 8).wait_forever();
-    let _waiting = world.spawn(waiter.0, async move { permit.await });
-    run(&world, ms(15_000));
-    let named = permits.map(|name| {
-        call(&world, &holder, async move |client| {
-            client.status(name).await.unwrap().waiters.len()
-        })
-    });
-    assert_eq!(named, [1, 0, 0, 0, 0, 0, 0, 0]);
+    for count in 2..8 {
+        let world = world(1);
+        let [holder, waiter] = ["off", "waiter"].map(|name| start(&world, name));
+        let permits = Vec::from_iter((0..count).map(|number| format!("uploads/{number}")));
+        let all = holder.1.lock_all(permits.clone());
+        let _held = call(&world, &holder, async move |_| all.await.unwrap());
+        let permit = waiter.1.semaphore("uploads", count).wait_forever();
+        let _waiting = world.spawn(waiter.0, async move { permit.await });
+        run(&world, ms(15_000));
+        for (number, name) in permits.into_iter().enumerate() {
+            let status = call(&world, &holder, async move |client| {
+                client.status(name).await.unwrap()
+            });
+            assert_eq!(
+                status.waiters.len(),
+                usize::from(number == 0),
+                "{number} of {count}"
+            );
+        }
+    }
 }

@@ -499,6 +499,19 @@ fn semaphore_waiters_regain_lost_places_within_a_minute() {
     }
 }
 
+/// No connection ends, so only the waiter's peeks show that the node has lost its queues.
+#[test]
+fn semaphore_waiter_regains_its_places_on_a_flushed_node() {
+    let world = world(3);
+    let _waiting = line_up_for_permits(&world, 6, 1);
+    run(&world, ms(100_000));
+    world.server(0).wipe();
+    run(&world, ms(63_000));
+    for permit in 0..6 {
+        assert_eq!(world.server(0).queued(&format!("uploads/{permit}")), 1);
+    }
+}
+
 fn distant_client(world: &World, rtt: Duration) -> Who {
     let who = process(world, TTL);
     (0..world.nodes()).for_each(|node| world.link(who.0, node).latency(rtt / 2, rtt / 2));
