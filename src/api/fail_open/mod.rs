@@ -36,7 +36,7 @@ impl Lock {
 ///   [`wait`](Lock::wait). [`Lock::max_hold`] also limits how long one of them keeps the others waiting. A caller can
 ///   be overtaken if it limits `retry.attempts`, or if it loses the lock before its turn.
 /// - A lost lock neither cancels the work nor discards its result. A failed release does not fail the call, and delays
-///   it by at most `node_timeout`.
+///   it by at most `node_timeout`. A call does not wait for its release if another such caller waits for the name.
 /// - Runs without the lock are counted in `quorumlock_unlocked_runs_total`, and a warning names the cause each minute.
 ///   A mistyped address is an outage that never ends, so watch for them.
 ///
