@@ -89,6 +89,29 @@ fn releasing_a_surplus_semaphore_permit_is_not_a_failed_acquire() {
     meters.await_value(&acquires("unavailable"), 0.0);
 }
 
+/// A caller waits for every permit of a full semaphore. Once it has one, its other requests have not failed.
+#[test]
+fn surplus_permit_request_counts_as_cancelled() {
+    let meters = Meters::start();
+    let cluster = Cluster::new(3);
+    let [holder, waiter] = [(); 2].map(|()| cluster.client().semaphore("uploads", 2));
+    let held = [(); 2].map(|()| block_on(holder.acquire()).unwrap());
+    let mut waiting = pin!(waiter.acquire());
+    let is_queued = || {
+        assert!((&mut waiting).now_or_never().is_none());
+        meters.value(WAITERS) == 2.0
+    };
+    meters.until(is_queued, WAITERS);
+
+    // The caller is not polled meanwhile, so it cannot withdraw its second request itself.
+    for permit in held {
+        block_on(permit.release()).unwrap();
+    }
+    meters.await_value(&acquires("granted"), 3.0);
+    meters.await_value(&acquires("cancelled"), 1.0);
+    assert!(block_on(waiting).unwrap().is_held());
+}
+
 #[test]
 fn grant_with_too_little_validity_left_is_recorded_as_too_slow() {
     let meters = Meters::start();
