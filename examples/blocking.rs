@@ -21,7 +21,7 @@ const PAGES: u32 = 5;
 const PAGE: Duration = Duration::from_millis(100);
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let client = Client::open(local::nodes())?;
+    let client = Client::with_config(local::config())?;
     // Wait up to half a minute for another process to finish its report.
     let lock = client.lock("report").wait(Duration::from_secs(30));
 

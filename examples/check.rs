@@ -37,7 +37,7 @@ fn settings() -> Result<Config, Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let config = match arguments.as_slice() {
         [file] if file.ends_with(".toml") => from_file(file)?,
-        [] => Config::new(local::nodes()),
+        [] => local::config(),
         urls => Config::new(urls),
     };
     Ok(config.with_env()?)

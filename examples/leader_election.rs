@@ -20,7 +20,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::time::Duration;
 
-use quorumlock::{Client, Config, Leader, Leadership, Watcher};
+use quorumlock::{Client, Leader, Leadership, Watcher};
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -33,7 +33,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let name = std::env::args().nth(1).unwrap_or_else(|| "ada".to_owned());
-    let client = Client::with_config(Config::new(local::nodes()).ttl(TTL))?;
+    let client = Client::with_config(local::config().ttl(TTL))?;
     tokio::spawn(follow(client.watch("leader")?, name.clone()));
     let campaign = client
         .lock("leader")

@@ -33,14 +33,14 @@ struct Accounts {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let nodes = local::nodes();
+    let config = local::config();
     let accounts = Arc::new(Accounts::default());
     let mut workers = Vec::new();
     for _ in 0..WORKERS {
-        let (client, accounts) = (Client::open(&nodes)?, Arc::clone(&accounts));
+        let (client, accounts) = (Client::with_config(config.clone())?, Arc::clone(&accounts));
         workers.push(tokio::spawn(async move { work(&client, &accounts).await }));
     }
-    migrate(&Client::open(&nodes)?, &accounts).await?;
+    migrate(&Client::with_config(config)?, &accounts).await?;
     for worker in workers {
         worker.await??;
     }

@@ -18,7 +18,7 @@ use futures::executor::block_on;
 use quorumlock::{Client, ForceReleaseError, LockState};
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
-    let client = Client::open(local::nodes())?;
+    let client = Client::with_config(local::config())?;
     let mut args = std::env::args().skip(1);
     let (verb, name) = (args.next().unwrap_or_default(), args.next());
     let name = name.unwrap_or_default();

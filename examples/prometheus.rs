@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use quorumlock::{Client, Config};
+use quorumlock::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -47,7 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .install_recorder()?;
     quorumlock::metrics::describe();
 
-    let client = Client::with_config(Config::new(local::nodes()).with_env()?)?;
+    let client = Client::with_config(local::config().with_env()?)?;
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).await?;
     println!("http://{}/metrics", listener.local_addr()?);
     tokio::select! {

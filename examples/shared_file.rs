@@ -23,7 +23,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use quorumlock::fence::{Highest, Stale};
-use quorumlock::{Client, Config, FencingToken};
+use quorumlock::{Client, FencingToken};
 
 type Failure = Box<dyn Error>;
 
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn write_twice(name: &str) -> Result<(), Failure> {
     // The guard extends the lock automatically.
-    let config = Config::from_env()?.ttl(TTL);
+    let config = local::config().with_env()?.ttl(TTL);
     let client = Client::with_config(config)?;
     let guard = client.lock("shared-file").acquire().await?;
     let token = guard.fencing_token();
@@ -123,10 +123,11 @@ impl Drop for Keeper {
 // --- the story --------------------------------------------------------------------------------
 
 fn tell() -> Result<(), Failure> {
-    let nodes = local::nodes().join(",");
+    // If the nodes are missing, this says so before a writer starts.
+    local::nodes();
     let mut keeper = Keeper::new()?;
     println!("Ada takes the lock and writes a line.");
-    let mut ada = Writer::start("ada", &nodes)?;
+    let mut ada = Writer::start("ada")?;
     let old = ada.ready()?;
     ada.order("go")?;
     if let Err(stale) = ada.serve(&mut keeper)? {
@@ -139,7 +140,7 @@ fn tell() -> Result<(), Failure> {
     ada.order("go")?;
 
     println!("Her lease runs out, and Bob has the lock.");
-    let mut bob = Writer::start("bob", &nodes)?;
+    let mut bob = Writer::start("bob")?;
     let new = bob.ready()?;
     bob.order("go")?;
     if let Err(stale) = bob.serve(&mut keeper)? {
@@ -183,11 +184,9 @@ struct Writer {
 }
 
 impl Writer {
-    fn start(name: &'static str, nodes: &str) -> Result<Writer, Failure> {
+    fn start(name: &'static str) -> Result<Writer, Failure> {
         let mut command = Command::new(std::env::current_exe()?);
-        command
-            .args(["writer", name])
-            .env("QUORUMLOCK_NODES", nodes);
+        command.args(["writer", name]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
         let (orders, says) = (child.stdin.take(), child.stdout.take());

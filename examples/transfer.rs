@@ -43,7 +43,7 @@ impl Account {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let client = Client::open(local::nodes())?;
+    let client = Client::with_config(local::config())?;
     let (ada, bob) = (
         Account::new("account/ada", 10_000),
         Account::new("account/bob", 10_000),

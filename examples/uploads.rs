@@ -26,7 +26,7 @@ static MOST: AtomicUsize = AtomicUsize::new(0);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let client = Client::open(local::nodes())?;
+    let client = Client::with_config(local::config())?;
     let uploads = client.semaphore("uploads", PERMITS);
     try_join_all((0..FILES).map(|file| upload(&uploads, file))).await?;
     println!("{FILES} files uploaded, {} at a time", MOST.load(SeqCst));

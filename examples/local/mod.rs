@@ -4,8 +4,21 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 use std::{env, process};
 
+use quorumlock::{Config, RestartGuard};
+
 /// Windows takes seconds to report a closed port, even on loopback.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Returns the settings for [`nodes`].
+#[allow(dead_code, reason = "`first_lock` writes its settings out")]
+pub fn config() -> Config {
+    let config = Config::new(nodes());
+    if env::var("QUORUMLOCK_NODES").is_ok() {
+        return config;
+    }
+    // The local nodes have append-only files, so an example need not wait a minute after you restart them.
+    config.restart_guard(RestartGuard::TrustAof)
+}
 
 /// Returns the URLs in `QUORUMLOCK_NODES`, or else those of the five local nodes.
 ///

@@ -32,7 +32,7 @@ use std::env;
 use std::error::Error;
 use std::process::ExitCode;
 
-use quorumlock::{Client, Config};
+use quorumlock::Client;
 
 mod crowd;
 mod database;
@@ -60,7 +60,7 @@ async fn main() -> ExitCode {
 
 async fn run() -> Result<(), Failure> {
     // A seat is reserved for a limited time, so locks are not extended.
-    let config = Config::new(local::nodes()).with_env()?.auto_extend(false);
+    let config = local::config().with_env()?.auto_extend(false);
     let client = Client::with_config(config.ttl(shop::LEASE).node_timeout(shop::PATIENCE))?;
     let database = env::var("QUORUMLOCK_POSTGRES").map_err(
         |_| "set QUORUMLOCK_POSTGRES to a PostgreSQL database: a URL, or key=value pairs",

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Creates a client for the nodes in `QUORUMLOCK_NODES`, or else for the nodes of `scripts/cluster up`.
 pub fn client() -> Result<Client, ConfigError> {
-    Client::open(local::nodes())
+    Client::with_config(local::config())
 }
 
 /// Waits for Ctrl-C, or for SIGTERM, which systemd and Kubernetes send. A service that does not handle these signals

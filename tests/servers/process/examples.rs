@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
+use support::{Cluster, Postgres, Server, eventually, send_signal, spawn_tied};
 
 /// Returns the path of an example's binary. Cargo may have built only this test, so the example is built first, with
 /// this test's features and profile.
@@ -99,10 +99,11 @@ fn run_on(name: &str, nodes: &str, postgres: Option<&Postgres>) -> String {
 }
 
 /// Finds five consecutive free ports, which stand for those of `scripts/cluster up`, and returns the first. They lie
-/// below the range from which the kernel gives ports to the other tests.
-fn free_base_port() -> u16 {
+/// below the range from which the kernel gives ports to the other tests. Each test has its own `from`, because tests may
+/// share a process.
+fn free_base_port(from: u16) -> u16 {
     let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let start = 23_000 + (std::process::id() % 1_000) as u16 * 5;
+    let start = from + (std::process::id() % 1_000) as u16 * 5;
     let found = (start..30_000).find(|first| (*first..first + 5).all(is_free));
     found.expect("five free ports")
 }
@@ -116,7 +117,7 @@ fn run_by_default(name: &str, base: u16) -> Output {
 
 #[test]
 fn examples_use_the_local_nodes_or_say_how_to_start_them() {
-    let base = free_base_port();
+    let base = free_base_port(23_000);
     let names = "blocking check first_lock leader_election migration operator prometheus seat_booking \
                  shared_file transfer uploads";
     for name in names.split(' ') {
@@ -138,6 +139,21 @@ fn examples_use_the_local_nodes_or_say_how_to_start_them() {
         );
     }
     assert!(nodes[4].probe().get("quorumlock:since").is_some());
+}
+
+/// The README invites the reader to kill nodes and to start them again.
+#[test]
+fn examples_lock_after_the_local_nodes_restart() {
+    let base = free_base_port(17_000);
+    let nodes = Cluster::with(5, |index, server| {
+        server.aof(true).port(base + index as u16)
+    });
+    for name in ["uploads", "blocking", "migration", "shared_file"] {
+        let output = run_by_default(name, base);
+        assert!(output.status.success(), "{name}: {output:?}");
+        nodes.iter().for_each(Server::stop);
+        nodes.iter().for_each(Server::restart);
+    }
 }
 
 #[test]
