@@ -6,6 +6,7 @@ use futures::executor::block_on;
 use futures::future::FutureExt;
 use quorumlock::testing::Cluster;
 use quorumlock::{AcquireError, FaultKind, RestartGuard};
+use tokio::time::{sleep, timeout};
 
 use super::recorder::Meters;
 use super::{MS, client, manual_cluster};
@@ -90,26 +91,21 @@ fn releasing_a_surplus_semaphore_permit_is_not_a_failed_acquire() {
 }
 
 /// A caller waits for every permit of a full semaphore. Once it has one, its other requests have not failed.
-#[test]
-fn surplus_permit_request_counts_as_cancelled() {
+#[tokio::test(start_paused = true)]
+async fn surplus_permit_request_counts_as_cancelled() {
     let meters = Meters::start();
-    let cluster = Cluster::new(3);
+    let cluster = Cluster::with_tokio_clock(3);
     let [holder, waiter] = [(); 2].map(|()| cluster.client().semaphore("uploads", 2));
-    let held = [(); 2].map(|()| block_on(holder.acquire()).unwrap());
+    let held = [holder.acquire().await, holder.acquire().await];
     let mut waiting = pin!(waiter.acquire());
-    let is_queued = || {
-        assert!((&mut waiting).now_or_never().is_none());
-        meters.value(WAITERS) == 2.0
-    };
-    meters.until(is_queued, WAITERS);
+    assert!(timeout(1_000 * MS, &mut waiting).await.is_err());
 
     // The caller is not polled meanwhile, so it cannot withdraw its second request itself.
-    for permit in held {
-        block_on(permit.release()).unwrap();
-    }
+    drop(held);
+    sleep(1_000 * MS).await;
     meters.await_value(&acquires("granted"), 3.0);
     meters.await_value(&acquires("cancelled"), 1.0);
-    assert!(block_on(waiting).unwrap().is_held());
+    assert!(waiting.await.unwrap().is_held());
 }
 
 #[test]
