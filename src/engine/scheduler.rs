@@ -9,6 +9,11 @@
 //!   leases need on this route, so other clients' load cannot squeeze them out. For calls it is a share of all jobs.
 //! - **Extensions are paced** over the round trip, so that a new call never finds thousands ahead of it at the nodes.
 //! - **No round starts while extensions are overdue.** The client then holds as many locks as it can keep alive.
+//!
+//! Rounds start in order of arrival. In a standing backlog, the oldest caller is the one with the least time left. Its round
+//! would be rolled back and make the next caller just as late, so that nobody got a lock. A caller whose `wait` leaves no
+//! time for a round is therefore refused without one. A caller's own timeout shows only when it abandons its round, and
+//! then a few of the newest rounds go first.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -65,6 +70,8 @@ pub(crate) struct Scheduler {
     extensions: BinaryHeap<Reverse<QueuedExtension>>,
     releases: VecDeque<LockId>,
     rounds: VecDeque<LockId>,
+    /// How many rounds are taken from the back of `rounds` before the oldest is served again.
+    newest_first: usize,
     /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
     attachments: VecDeque<LockId>,
     /// The number of jobs in flight in each class.
@@ -101,6 +108,9 @@ const QUANTA_PER_TIMEOUT: u32 = 32;
 /// kept for outages.
 const SLACK_SHARE: u32 = 16;
 
+/// This many of the newest rounds go first for each abandoned one. That bounds the share of wasted rounds.
+const NEWEST_PER_ABANDONED: usize = 8;
+
 /// `prune` tolerates this many abandoned rounds before it sweeps the queue.
 const PRUNE_SLACK: usize = 256;
 
@@ -110,6 +120,7 @@ impl Scheduler {
             extensions: BinaryHeap::new(),
             releases: VecDeque::new(),
             rounds: VecDeque::new(),
+            newest_first: 0,
             attachments: VecDeque::new(),
             in_flight: [0; 2],
             renewal_was_last: false,
@@ -164,6 +175,10 @@ impl Scheduler {
         self.renewal_was_last = false;
         if can.grant {
             self.attachments.clear();
+            if self.newest_first > 0 {
+                self.newest_first -= 1;
+                return self.rounds.pop_back();
+            }
             return self.rounds.pop_front();
         }
         can.attach.then(|| self.attachments.pop_front()).flatten()
@@ -266,17 +281,34 @@ impl Scheduler {
         self.in_flight[JobClass::Calls as usize] += 1;
     }
 
+    /// Whether a backlog has left a caller too little time for a round that must end by `limit`. Without a current
+    /// backlog the latest latency may be stale, so the round is made.
+    pub(super) fn is_too_late(&self, limit: Instant, now: Instant) -> bool {
+        let latency = self.window.latency();
+        self.full_at >= Some(now.before(2 * latency)) && now.after(latency + latency / 8) > limit
+    }
+
+    /// The last caller of a round in flight has left.
+    pub(super) fn on_round_abandoned(&mut self) {
+        self.newest_first = self
+            .rounds
+            .len()
+            .min(self.newest_first + NEWEST_PER_ABANDONED);
+    }
+
     /// Whether an extension has been overdue at any time since `since`.
     pub(super) fn was_behind_since(&self, since: Instant) -> bool {
         self.overdue_at >= Some(since)
     }
 
-    /// What has kept rounds from starting since `since`, if it was this client's own load. It holds `held` locks.
+    /// What has kept rounds from starting since `since`, if it was flow control. The client holds `held` locks.
     pub(super) fn overload(&self, since: Instant, held: usize) -> Option<Overload> {
         if self.was_behind_since(since) {
             Some(Overload::Extensions { held })
         } else {
-            (self.full_at >= Some(since)).then_some(Overload::Calls)
+            let latency = self.window.limiting_latency();
+            (self.full_at >= Some(since))
+                .then(|| latency.map_or(Overload::Calls, Overload::Latency))
         }
     }
 

@@ -217,7 +217,7 @@ impl fmt::Display for Attempt {
             Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
             Headline::Overloaded(why) => {
                 write!(f, "lock {name} was not acquired in {:.1?}", self.waited)?;
-                return write!(f, ", because the client is overloaded: {why}");
+                return write!(f, ", because {why}");
             }
             Headline::Occupied => {
                 write!(

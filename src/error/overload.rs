@@ -1,18 +1,33 @@
 //! The failure of a call that never got its turn at healthy nodes.
 
-/// The client's own load that kept a call from being sent.
+use std::time::Duration;
+
+/// Why flow control has kept a call from being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Overload {
     /// The extensions of this many held locks took all capacity.
     #[error(
-        "it can barely extend the {held} locks that it holds; hold fewer, or raise `ttl` \
+        "the client is overloaded: it can barely extend the {held} locks that it holds; hold fewer, or raise `ttl` \
          so that they are extended less often"
     )]
     Extensions { held: usize },
     /// Too many earlier calls were waiting.
     #[error(
-        "more calls are waiting than can be served in time; make fewer at once, or raise \
+        "the client is overloaded: more calls are waiting than can be served in time; make fewer at once, or raise \
          `wait`, or `node_timeout` if the servers are far away"
     )]
     Calls,
+    /// The servers' latency is so close to the node timeout that few requests may be in flight.
+    #[error(
+        "the servers take {:.0} ms to answer, which is too close to `node_timeout` for this many calls; \
+         unless they are saturated, set node_timeout = \"{}ms\"",
+        .0.as_secs_f64() * 1e3,
+        ample_timeout_millis(*.0)
+    )]
+    Latency(Duration),
+}
+
+/// A round node timeout at which this latency does not limit the requests in flight.
+fn ample_timeout_millis(latency: Duration) -> u128 {
+    (3 * latency.as_millis()).next_multiple_of(100)
 }

@@ -23,6 +23,12 @@ pub fn world(nodes: usize) -> World {
     world
 }
 
+pub fn set_round_trip(world: &World, round_trip: Duration) {
+    for node in 0..world.nodes() {
+        world.server(node).latency(round_trip / 2, round_trip / 2);
+    }
+}
+
 /// Settings with this TTL, which is also `max_ttl`.
 pub fn settings(world: &World, ttl: Duration) -> Config {
     world.cluster().config().ttl(ttl).max_ttl(ttl)

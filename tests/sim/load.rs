@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, World};
 use quorumlock::{AcquireError, Client, Guard, Lock, Loss};
 
-use crate::common::{ms, process, run, served};
+use crate::common::{ms, process, run, served, set_round_trip};
 
 const TTL: Duration = ms(10_000);
 
@@ -17,10 +17,6 @@ fn scene(round_trip: Duration, service: Duration) -> (World, ProcessId, Client) 
     set_bandwidth(&world, 1_000_000_000);
     let (me, client) = process(&world, TTL);
     (world, me, client)
-}
-
-fn set_round_trip(world: &World, round_trip: Duration) {
-    (0..3).for_each(|node| world.server(node).latency(round_trip / 2, round_trip / 2));
 }
 
 fn set_bandwidth(world: &World, bits_a_second: u64) {

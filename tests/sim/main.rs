@@ -57,6 +57,7 @@ mod idle_connections;
 mod invariants;
 mod jobs;
 mod late_keys;
+mod latency;
 mod load;
 mod messages;
 mod moved_names;

@@ -103,7 +103,7 @@ impl Refusal {
         (self.votes.iter()).any(|vote| matches!(vote, Vote::Shared { .. }))
     }
 
-    /// The client's own load that held `waiter` back, if enough nodes were usable but were not asked in time.
+    /// Why flow control held `waiter` back, if enough nodes were usable but were not asked in time.
     fn overload(&self, waiter: &Waiter, common: &CommonState) -> Option<Overload> {
         let unasked = self
             .votes

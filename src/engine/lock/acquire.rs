@@ -137,6 +137,12 @@ impl LockContext<'_> {
     /// ticket for a lease that this client already holds.
     pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
         let is_ready = matches!(self.entry.state, State::Ready);
+        while is_ready
+            && let Some(id) = self.entry.queue.first()
+            && self.first_is(|first| self.common.scheduler.is_too_late(first.answer_by, now))
+        {
+            self.give_up(id, now);
+        }
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
             return self.common.scheduler.skipped(JobClass::Calls);
@@ -348,6 +354,7 @@ impl LockContext<'_> {
         if self.entry.queue.first().is_none()
             && let Some(round) = self.end_round(now)
         {
+            self.common.scheduler.on_round_abandoned();
             self.roll_back(&round, now);
             self.on_queue_empty(now);
             self.resume_queue(now);

@@ -38,6 +38,22 @@ fn extensions_go_before_releases_and_releases_before_grants() {
     assert_eq!(start_all(&mut scheduler, START), expected);
 }
 
+#[test]
+fn abandoned_round_lets_only_a_few_new_rounds_pass() {
+    let mut scheduler = Scheduler::new(5, TIMEOUT);
+    let mut order = |abandons_in_backlog: bool| {
+        scheduler.on_round_abandoned();
+        (0..10).for_each(|lock| scheduler.push_round(LockId(lock)));
+        if abandons_in_backlog {
+            scheduler.on_round_abandoned();
+        }
+        start_all(&mut scheduler, START)
+    };
+    let rounds = |locks: [u32; 10]| locks.map(|lock| Job::Round(LockId(lock)));
+    assert_eq!(order(true), rounds([9, 8, 7, 6, 5, 4, 3, 2, 0, 1]));
+    assert_eq!(order(false), rounds([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]));
+}
+
 fn with_many_extensions() -> Scheduler {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     for lock in 1..10_000 {
@@ -262,6 +278,21 @@ fn longer_route_costs_no_lock_and_the_rate_recovers() {
             let limit = (100 * 1000 / (2 * round_trip)).min(6_000);
             assert!(model.run(4).pairs_a_second > limit * 3 / 4);
         }
+    }
+}
+
+/// The target of a local route is about 167 ms, and the highest target is 333 ms.
+#[test]
+fn window_grows_back_on_a_route_near_or_beyond_the_target() {
+    for round_trip in [165, 170, 320, 380] {
+        let mut model = Model::new(1, 50_000);
+        model.add_client(0, 1);
+        model.run(1);
+        model.round_trip = ms(round_trip);
+        (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS));
+        model.run(12);
+        let limit = 500 * 1000 / (2 * round_trip);
+        assert!(model.run(4).pairs_a_second > limit * 3 / 4);
     }
 }
 

@@ -3,11 +3,12 @@
 //! A job's latency is the *base* round trip plus a queueing delay, and only the delay depends on the window. The
 //! *target* latency is the base plus a third of what the node timeout leaves after it. In each round trip the window is
 //! multiplied by the target divided by the latency, within a half and two, much as in FAST TCP. By Little's law, that is
-//! the window at which the throughput just seen would meet the target.
+//! the window at which the throughput just seen would meet the target. On a route near or beyond the target that would
+//! never grow it, so it also probes for more throughput while no queue shows.
 //!
 //! The base is the smallest latency seen. A longer route looks like a queue, so when latencies stay above the target, the
 //! client drains its own queue and measures the base again, as BBR does. Other clients' queues remain in that
-//! measurement. The window therefore never grows at a latency above two thirds of the node timeout, whatever the base.
+//! measurement. The target is therefore at most two thirds of the node timeout, whatever the base.
 //!
 //! TCP sends about 14 kB in the first round trip of a connection, and again after a pause (RFC 5681, section 4.1). A
 //! whole window would wait in the socket until its rounds had timed out. So an unused window has a slow start too.
@@ -39,6 +40,12 @@ const CEILING_RATE: f32 = 40_000.0;
 
 /// The highest target, as a share of the node timeout.
 const HIGHEST_TARGET: f32 = 2.0 / 3.0;
+
+/// While no queue shows, a full window grows by this share in each round trip.
+const PROBE: f32 = 0.25;
+
+/// The window probes less if a latency that grew in proportion would pass this share of the node timeout.
+const HIGHEST_PROBE: f32 = 0.9;
 
 /// A reserve carries this multiple of its rate, so that a backlog shrinks.
 const CATCH_UP: f32 = 1.25;
@@ -130,6 +137,16 @@ impl Window {
         self.base > 0.0 && 3.0 * self.base < self.timeout
     }
 
+    /// The time that the latest answered job took.
+    pub(super) fn latency(&self) -> Duration {
+        Duration::from_secs_f32(self.latency.min(self.timeout))
+    }
+
+    /// The base round trip, if it is so close to the node timeout that the window grows slowly or not at all.
+    pub(super) fn limiting_latency(&self) -> Option<Duration> {
+        (2.0 * self.base > self.timeout).then(|| Duration::from_secs_f32(self.base))
+    }
+
     /// The largest window on this route.
     pub(super) fn ceiling(&self) -> usize {
         MAX.min((CEILING + CEILING_RATE * self.base) as usize)
@@ -171,26 +188,27 @@ impl Window {
 
         let allowance = (timeout - self.base) / 3.0;
         let target = (self.base + allowance).min(HIGHEST_TARGET * timeout);
-        // On a route beyond that limit the window neither grows nor shrinks, unless a queue shows.
-        let tolerated = target.max(self.base + timeout / 16.0);
-        if latency > tolerated {
+        // The route itself may be longer than the target.
+        let is_queued = latency > (1.03 * target).max(self.base + timeout / 16.0);
+        if is_queued {
             // A queue ends the slow start.
             if is_limiting {
                 self.size = self.size.min(self.ramp);
             }
-            self.size += (tolerated / latency - 1.0).max(-0.5);
+            self.size += (target / latency - 1.0).max(-0.5);
         } else if sample.answered && is_limiting {
             // TCP's window at most doubles, and jobs differ in size.
             self.ramp += if self.is_near() { 1.0 } else { 0.75 };
             if self.ramp >= self.size {
-                self.size += (target / latency - 1.0).clamp(0.0, 1.0);
+                let probe = (HIGHEST_PROBE * timeout / latency - 1.0).clamp(0.0, PROBE);
+                self.size += (target / latency - 1.0).clamp(probe, 1.0);
             }
         }
         self.size = self.size.clamp(MIN as f32, self.ceiling() as f32);
 
         if sample.answered {
             let since = self.above_target.unwrap_or(sample.ended);
-            self.above_target = (latency > tolerated * 1.03).then_some(since);
+            self.above_target = is_queued.then_some(since);
             if self.above_target.is_some() && sample.ended.since(since) / TRIPS_ABOVE_TARGET > took
             {
                 (self.phase, self.ramp) = (Phase::Draining, MIN as f32);
@@ -253,7 +271,7 @@ mod tests {
     #[test]
     fn window_does_not_grow_near_the_timeout() {
         let mut window = Window::new(TIMEOUT, false);
-        record(&mut window, 1000, 410, true, true);
+        record(&mut window, 1000, 550, true, true);
         assert_eq!(window.limit(), 64);
     }
 
