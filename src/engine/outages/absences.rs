@@ -101,8 +101,11 @@ fn grace(node: usize, common: &CommonState) -> Duration {
     match common.nodes.link(node) {
         ConnectionState::Down(why) if why.kind() != FaultKind::Timeout => Duration::ZERO,
         ConnectionState::Silent => to_answer,
+        // A slow lookup is reported as a timeout while it is still running.
         ConnectionState::Connecting(Some(why))
-            if why.kind() == FaultKind::Timeout && !why.is_after_idle() =>
+            if why.kind() == FaultKind::Timeout
+                && !why.is_after_idle()
+                && !why.is_slow_lookup() =>
         {
             to_answer
         }

@@ -36,7 +36,8 @@ struct Login {
 pub(in crate::store) struct Status {
     pub(super) code: u8,
     message: String,
-    is_tls: bool,
+    /// The kind of fault, if the connection has failed and the server has sent no status.
+    transport: Option<FaultKind>,
 }
 
 // The gRPC status codes that this client distinguishes.
@@ -239,7 +240,7 @@ impl Status {
         Status {
             code,
             message,
-            is_tls: false,
+            transport: None,
         }
     }
 
@@ -282,8 +283,7 @@ impl Status {
         let kind = match self.code {
             // A new connection gets a new auth token.
             UNAUTHENTICATED => FaultKind::ConnectionLost,
-            UNAVAILABLE if self.is_tls => FaultKind::Tls,
-            UNAVAILABLE => FaultKind::NotServing,
+            UNAVAILABLE => self.transport.unwrap_or(FaultKind::NotServing),
             PERMISSION_DENIED => FaultKind::Permission,
             RESOURCE_EXHAUSTED if self.says("space") => FaultKind::OutOfMemory,
             RESOURCE_EXHAUSTED => FaultKind::Overloaded,
@@ -298,9 +298,12 @@ impl From<h2::Error> for Status {
     fn from(error: h2::Error) -> Self {
         // With TLS 1.3 a rejected client certificate shows only after the handshake. Of rustls's error h2 keeps the
         // text and this kind, which a plain socket never reports.
-        let is_tls = error.get_io().map(io::Error::kind) == Some(io::ErrorKind::InvalidData);
+        let kind = match error.get_io().map(io::Error::kind) {
+            Some(io::ErrorKind::InvalidData) => FaultKind::Tls,
+            _ => FaultKind::ConnectionLost,
+        };
         Status {
-            is_tls,
+            transport: Some(kind),
             ..Status::new(UNAVAILABLE, error.to_string())
         }
     }

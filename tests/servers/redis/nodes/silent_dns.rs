@@ -67,6 +67,7 @@ fn inside() {
         .expect("a runtime");
     runtime.block_on(with_two_names());
     runtime.block_on(with_three_names());
+    runtime.block_on(failing_open());
     server.set_nonblocking(true).expect("a socket");
     let asked = server.recv_from(&mut [0; 512]);
     asked.expect("the name server was asked, so its silence was met");
@@ -111,6 +112,14 @@ async fn with_three_names() {
         error.to_string().contains("no address for the host name"),
         "{error}"
     );
+}
+
+/// A lookup that is still running is no outage until the first connection has had its two seconds.
+async fn failing_open() {
+    let client = client(quorumlock::Config::new(["redis://open.example"]));
+    let (lock, begin) = (client.lock("job").fail_open(), Instant::now());
+    assert!(lock.run(async |held| held.is_none()).await.unwrap());
+    assert!(begin.elapsed() > Duration::from_millis(1_900));
 }
 
 /// Brings up the loopback interface, which is down in a new network namespace.
