@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::health::HealthSignal;
+use super::health::{HealthSignal, ProgressWatch};
 use super::hold::Hold;
 use super::id::{LockId, WaiterId};
 use super::pools::{Demand, Registry};
@@ -131,6 +131,8 @@ pub(crate) enum Command {
     Prepare,
     /// From now on, the engine publishes whether a quorum can grant.
     PublishHealth(Arc<HealthSignal>),
+    /// A caller that fails open wants to know when its call stalls, or is served again.
+    WatchProgress(ProgressWatch),
     /// A caller works without its lock. The engine may make this try, to learn whether the outage is over.
     UnlockedRun(Box<Acquire>),
 }

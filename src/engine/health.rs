@@ -1,8 +1,9 @@
-//! What [`outages`](super::outages) exchanges with others: the rounds that it judges, and the verdict that callers read.
+//! What [`outages`](super::outages) exchanges with others: the rounds that it judges, and the verdicts that callers read.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::wake::waking;
 use crate::clock::Instant;
@@ -17,6 +18,20 @@ pub(crate) enum RoundOutcome {
         expires: Instant,
         votes: Box<[Vote]>,
     },
+}
+
+/// Whether the nodes show one call a grant or a holder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Served,
+    Stalled,
+}
+
+/// A caller that waits until its call is in the `wanted` state. It stops by dropping its end of `reply`.
+pub(crate) struct ProgressWatch {
+    pub(crate) key: Arc<[u8]>,
+    pub(crate) wanted: Progress,
+    pub(crate) reply: oneshot::Sender<()>,
 }
 
 /// Whether a quorum can grant.

@@ -16,7 +16,7 @@
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`last_chance`] | whether a lease that is about to end needs an attempt to connect |
-//! | [`outages`], [`health`] | whether a quorum can grant, for the callers that fail open |
+//! | [`outages`], [`health`] | whether a quorum can grant and whether a call has stalled, for the callers that fail open |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`renewals`] | the rounds that renew a ticket, and have no entry |
 //! | [`surveys`] | the reads that show which locks of a pool are taken |
@@ -82,7 +82,7 @@ use command::{ExtendReply, HoldId};
 pub(crate) use common::Random;
 use common::{CommonState, Due};
 use entry::{LockEntry, State};
-pub(crate) use health::Health;
+pub(crate) use health::{Health, Progress, ProgressWatch};
 pub(crate) use hold::Hold;
 use id::LockId;
 pub(crate) use id::WaiterId;
@@ -215,9 +215,13 @@ impl Engine {
             Command::PublishHealth(signal) => {
                 self.outages = Some(Outages::new(signal, &mut self.common, now));
             }
+            Command::WatchProgress(watch) => match &mut self.outages {
+                Some(outages) => outages.watch(watch, now),
+                None => broken("a caller reads the health before it watches its progress"),
+            },
             Command::UnlockedRun(acquire) => {
                 if let Some(outages) = &mut self.outages
-                    && outages.on_unlocked_run(&mut self.common, now)
+                    && outages.on_unlocked_run(&acquire.spec, &mut self.common, now)
                 {
                     self.acquire(*acquire, now);
                 }
@@ -358,7 +362,7 @@ impl Engine {
     /// Tells the callers that fail open whether a quorum can grant. They must know that before they get a step's errors.
     pub(crate) fn publish_health(&mut self, now: Instant) {
         if let Some(outages) = &mut self.outages {
-            outages.publish(&mut self.common, now);
+            outages.publish(&self.table, &mut self.common, now);
         }
     }
 

@@ -72,6 +72,8 @@ pub(crate) struct Scheduler {
     rounds: VecDeque<LockId>,
     /// How many rounds are taken from the back of `rounds` before the oldest is served again.
     newest_first: usize,
+    /// A backlog starts no round for the callers that must be answered by this time.
+    shed_until: Instant,
     /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
     attachments: VecDeque<LockId>,
     /// The number of jobs in flight in each class.
@@ -121,6 +123,7 @@ impl Scheduler {
             releases: VecDeque::new(),
             rounds: VecDeque::new(),
             newest_first: 0,
+            shed_until: Instant::from_nanos(0),
             attachments: VecDeque::new(),
             in_flight: [0; 2],
             renewal_was_last: false,
@@ -281,11 +284,19 @@ impl Scheduler {
         self.in_flight[JobClass::Calls as usize] += 1;
     }
 
-    /// Whether a backlog has left a caller too little time for a round that must end by `limit`. Without a current
-    /// backlog the latest latency may be stale, so the round is made.
-    pub(super) fn is_too_late(&self, limit: Instant, now: Instant) -> bool {
+    /// Whether the backlog refuses a caller that must be answered by `limit`, because it has no time for a round.
+    pub(super) fn sheds(&mut self, limit: Instant, now: Instant) -> bool {
         let latency = self.window.latency();
-        self.full_at >= Some(now.before(2 * latency)) && now.after(latency + latency / 8) > limit
+        // Without a current backlog, the latest latency may be stale.
+        if self.full_at < Some(now.before(2 * latency)) {
+            return false;
+        }
+        // The callers with one more round trip are shed too. Otherwise each round would start at its last moment, and
+        // a set would never get the rounds for all its locks.
+        if limit < now.after(latency + latency / 8) && self.shed_until < limit {
+            self.shed_until = limit.after(latency);
+        }
+        limit <= self.shed_until
     }
 
     /// The last caller of a round in flight has left.
@@ -310,6 +321,16 @@ impl Scheduler {
             (self.full_at >= Some(since))
                 .then(|| latency.map_or(Overload::Calls, Overload::Latency))
         }
+    }
+
+    /// Whether the nodes have answered so fast since `since` that a backlog is due only to the number of calls.
+    pub(super) fn was_fast_since(&self, since: Instant) -> bool {
+        self.window.was_fast_since(since)
+    }
+
+    /// The time that the latest answered job took.
+    pub(super) fn latency(&self) -> Duration {
+        self.window.latency()
     }
 
     /// Drops abandoned rounds once there are many, as happens when callers come and go during an outage.

@@ -139,10 +139,6 @@ pub(crate) enum Cause {
     SlotMigrating,
     /// PostgreSQL's commits wait for a synchronous standby that does not confirm them.
     NoStandby,
-    /// Another transaction has probably locked a whole table in PostgreSQL. A wait behind another waiter for one row
-    /// looks the same.
-    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
-    TableLocked,
     /// The node's restart delay is running, and ends after `left`.
     NoVote { why: NoVote, left: Duration },
     /// The lookup of the host name is still running.

@@ -41,3 +41,26 @@ fn outage_warns_each_minute_and_logs_its_end() {
     assert!(eventually(10 * SECOND, || recoveries() > 0));
     assert_eq!((warnings(), recoveries()), (2, 1), "{}", log.all());
 }
+
+#[test]
+fn stalled_calls_warn_once_and_name_the_lock() {
+    let log = Log::start();
+    let cluster = Cluster::new(1);
+    let client = cluster.client();
+    let is_locked = |lock: quorumlock::Lock| {
+        block_on(lock.fail_open().run(async |held| held.is_some())).unwrap()
+    };
+    cluster.node(0).delay(SECOND / 10);
+    for _ in 0..2 {
+        assert!(!is_locked(client.lock("hasty").ttl(SECOND)));
+        assert!(is_locked(client.lock("other")));
+    }
+    let warnings = || log.warnings(&["runs without its lock", "hasty", "no answer within 50 ms"]);
+    assert!(eventually(10 * SECOND, || warnings() > 0), "{}", log.all());
+    assert_eq!(
+        (warnings(), log.count(&["takes its lock again"])),
+        (1, 0),
+        "{}",
+        log.all()
+    );
+}

@@ -61,7 +61,7 @@ fn full_redis_is_an_outage() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test(flavor = "multi_thread")]
-async fn locked_table_in_postgres_is_an_outage_but_no_locked_row() {
+async fn postgres_locks_unlock_only_the_blocked_names() {
     let server = Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
     let client = tokio::task::block_in_place(|| client(vec![server.url("postgres")]));
@@ -80,7 +80,8 @@ async fn locked_table_in_postgres_is_an_outage_but_no_locked_row() {
         .batch_execute("BEGIN; SELECT FROM quorumlock_lease FOR UPDATE")
         .await
         .unwrap();
-    assert!(!matches!(is_locked("good").await, Ok(Some(_))));
+    // The call goes on by itself, since a locked row shows it neither a grant nor a holder.
+    assert_eq!(is_locked("good").await.unwrap(), Some(false));
     assert_eq!(is_locked("other").await.unwrap(), Some(true));
 
     admin
@@ -88,4 +89,39 @@ async fn locked_table_in_postgres_is_an_outage_but_no_locked_row() {
         .await
         .unwrap();
     assert_eq!(is_locked("other").await.unwrap(), Some(false));
+}
+
+/// Each grant keeps the row locked until its commit, so the other clients' statements run into `lock_timeout`.
+#[cfg(feature = "postgres")]
+#[test]
+fn contention_on_slow_postgres_stays_locked() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let clients = [(); 8].map(|()| client(vec![server.url("postgres")]));
+    server.psql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.08); RETURN NULL; END';
+         CREATE CONSTRAINT TRIGGER slow AFTER INSERT OR UPDATE ON quorumlock_lease INITIALLY DEFERRED
+             FOR EACH ROW EXECUTE FUNCTION slow()",
+    );
+    let run = |client: &Client| {
+        client
+            .lock("good")
+            .fail_open()
+            .run(async |held| held.is_some())
+    };
+    let runs = block_on(futures::future::try_join_all(clients.iter().map(run)));
+    assert_eq!(runs.unwrap(), [true; 8]);
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn closed_etcd_connection_is_no_outage() {
+    let etcd = crate::contract::fixture::etcd(1, &[]);
+    let address: std::net::SocketAddr = etcd.hosts()[0].parse().unwrap();
+    let proxy = Proxy::in_front_of(address.port());
+    let client = client(vec![format!("etcd://127.0.0.1:{}", proxy.port())]);
+    let accepted = proxy.accepted();
+    proxy.reset_before_request("needle");
+    assert_eq!(is_locked(&client, "needle").unwrap(), Some(true));
+    assert!(proxy.accepted() > accepted);
 }

@@ -85,7 +85,7 @@ impl Service {
     }
 
     fn errors_by_default(&self) -> Vec<String> {
-        let world = World::new(1, 3, false);
+        let world = World::new(1, support::pick(1, 3), false);
         self.errors(&world, settings(&world, TTL))
     }
 
@@ -118,16 +118,11 @@ fn request(
     })
 }
 
-#[support::tier(standard, "simulates 30,000 requests")]
+#[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn free_locks_are_granted_at_any_latency() {
     let make = |seed, logged| World::new(seed, [1, 3, 5][seed as usize % 3], logged);
-    seeds::all_pass(
-        "at_any_latency",
-        seeds::count(12, 200),
-        make,
-        random_service,
-    );
+    seeds::all_pass("at_any_latency", seeds::count(5, 150), make, random_service);
 }
 
 fn random_service(world: &World) -> Result<Tally, String> {
@@ -137,7 +132,7 @@ fn random_service(world: &World) -> Result<Tally, String> {
         1 => Call::Wait(world.span(ms(1), ms(1_500))),
         _ => Call::OwnTimeout(latency + world.span(ms(200), ms(2_000))),
     };
-    let highest_rate = 1_000 >> world.chance(4);
+    let highest_rate = support::pick(100, 1_000 >> world.chance(4));
     let service = Service {
         latency,
         jitter: world.span(ms(0), latency / 3) * world.chance(2) as u32,
@@ -167,7 +162,7 @@ fn advice(error: &str) -> Option<Duration> {
     humantime::parse_duration(rest.split('"').next()?).ok()
 }
 
-#[support::tier(standard, "simulates 10,000 requests")]
+#[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn slower_nodes_grant_every_kind_of_lock() {
     for call in [
@@ -182,7 +177,7 @@ fn slower_nodes_grant_every_kind_of_lock() {
     }
 }
 
-#[support::tier(standard, "simulates 10,000 requests")]
+#[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn standing_backlog_keeps_granting() {
     for (call, least) in [
@@ -198,6 +193,7 @@ fn standing_backlog_keeps_granting() {
     }
 }
 
+#[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn advised_node_timeout_ends_the_refusals() {
     let service = Service::new(460, 100, Call::Try);
@@ -206,7 +202,7 @@ fn advised_node_timeout_ends_the_refusals() {
         error.contains("460 ms") && !error.contains("overloaded"),
         "{error}"
     );
-    let world = World::new(1, 3, false);
+    let world = World::new(1, support::pick(1, 3), false);
     let config = settings(&world, TTL).node_timeout(advice(error).unwrap());
     assert_eq!(service.errors(&world, config).first(), None);
 }

@@ -47,6 +47,8 @@ pub(crate) struct LockEntry {
     pub(super) waiting: Option<Box<Waiting>>,
     /// Why the last round failed.
     pub(super) refusal: Option<Box<Refusal>>,
+    /// When a round last showed a grant or a holder.
+    pub(super) answered_at: Instant,
     /// The time of this entry's earliest timer.
     pub(super) timer: Instant,
 }
@@ -74,6 +76,7 @@ impl LockEntry {
             releases: ThinVec::new(),
             waiting: None,
             refusal: None,
+            answered_at: Instant::from_nanos(0),
             timer: Instant::FAR,
         }
     }

@@ -139,7 +139,8 @@ impl LockContext<'_> {
         let is_ready = matches!(self.entry.state, State::Ready);
         while is_ready
             && let Some(id) = self.entry.queue.first()
-            && self.first_is(|first| self.common.scheduler.is_too_late(first.answer_by, now))
+            && let Some(first) = self.common.waiters.get(id)
+            && self.common.scheduler.sheds(first.answer_by, now)
         {
             self.give_up(id, now);
         }
@@ -230,8 +231,13 @@ impl LockContext<'_> {
         Some(round)
     }
 
-    /// Keeps a round's outcome for the verdict on outages. A round without a `refusal` was granted.
-    pub(super) fn note_outcome(&mut self, round: &PendingRound, refusal: Option<&Refusal>) {
+    /// Keeps a round's outcome for the calls that fail open. A round without a `refusal` was granted.
+    pub(super) fn note_outcome(
+        &mut self,
+        round: &PendingRound,
+        refusal: Option<&Refusal>,
+        now: Instant,
+    ) {
         // Attaching a ticket is an extension, which succeeds on a full node too.
         if let Some(outcomes) = self.common.outcomes.as_mut().filter(|_| !round.attaches()) {
             outcomes.push(match refusal {
@@ -240,7 +246,10 @@ impl LockContext<'_> {
                     expires: round.expires(),
                     votes: refusal.votes().into(),
                 },
-                _ => RoundOutcome::Answered,
+                _ => {
+                    self.entry.answered_at = now;
+                    RoundOutcome::Answered
+                }
             });
         }
     }
@@ -262,7 +271,7 @@ impl LockContext<'_> {
             self.common.rtt.record(sample);
         }
         self.common.outbox.count(Meter::Round(Ended::Granted));
-        self.note_outcome(&round, None);
+        self.note_outcome(&round, None, now);
         self.pass_pausing_caller(&round, now);
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {

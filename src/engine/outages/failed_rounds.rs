@@ -6,7 +6,7 @@ use crate::clock::Instant;
 use crate::engine::common::CommonState;
 use crate::engine::health::RoundOutcome;
 use crate::error::Vote;
-use crate::proto::{Cause, Fault, FaultKind};
+use crate::proto::{Fault, FaultKind};
 use crate::quorum::NodeSet;
 
 /// For how many node timeouts a failed round is evidence. That leaves the next try the time to begin and to time out.
@@ -55,9 +55,6 @@ impl FailedRounds {
                 Vote::Failed(fault) if fault.is_silence() && absent.contains(node) => silent += 1,
                 Vote::Failed(fault) if fault.is_silence() => {
                     silent += usize::from(counts_silence && !fault.is_after_idle());
-                }
-                Vote::Failed(fault) if fault.known_cause() == Some(&Cause::TableLocked) => {
-                    silent += 1
                 }
                 Vote::Failed(fault) if concerns_all_names(node, fault, common) => refusing += 1,
                 _ => {}

@@ -12,22 +12,28 @@
 //! which nobody waits for. A client makes one such try in each `node_timeout` at most, and none while it has no callers.
 //! With the defaults, 1,000 clients thus send a failing node up to 2,000 rounds a second, over the connections that they
 //! have, and never more than their calls would cost a healthy one.
+//!
+//! That verdict is the fast path. A call that the nodes fail in any other way goes on by itself, once it [`stalls`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::absences::Absences;
 use self::failed_rounds::FailedRounds;
+use self::stalls::Stalls;
 use super::common::CommonState;
 use super::entry::Refusal;
-use super::health::{Health, HealthSignal};
+use super::health::{Health, HealthSignal, ProgressWatch, RoundOutcome};
 use super::log_event::LogEvent;
 use super::meters::Meter;
+use super::spec::Spec;
+use super::table::LockTable;
 use crate::clock::Instant;
-use crate::error::{Failures, Vote};
+use crate::error::{Failures, Printable, Vote};
 
 mod absences;
 mod failed_rounds;
+mod stalls;
 
 /// The interval between the warnings of one outage.
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -35,10 +41,18 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The shortest interval between the warnings of two outages, so that nodes that flap cannot flood the log.
 const WARN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
+/// Slow nodes stall some calls and grant others. So they have recovered only if no call has stalled for this time.
+const RECOVERED_AFTER: Duration = Duration::from_secs(10);
+
 pub(super) struct Outages {
     signal: Arc<HealthSignal>,
     absences: Absences,
     rounds: FailedRounds,
+    stalls: Stalls,
+    /// When a call last stalled, until the nodes have recovered.
+    stalled_at: Option<Instant>,
+    /// The votes of the latest round that failed, and its end.
+    last_failure: Option<(Box<[Vote]>, Instant)>,
     /// The nodes' faults when the latest outage began.
     cause: String,
     next_try: Instant,
@@ -56,6 +70,9 @@ impl Outages {
             signal,
             absences: Absences::new(common, now),
             rounds: FailedRounds::default(),
+            stalls: Stalls::new(common),
+            stalled_at: None,
+            last_failure: None,
             cause: String::new(),
             next_try: now,
             warned_at: None,
@@ -64,13 +81,26 @@ impl Outages {
         }
     }
 
+    pub(super) fn watch(&mut self, watch: ProgressWatch, now: Instant) {
+        self.stalls.watch(watch, now);
+    }
+
     /// Publishes the verdict. This is the end of a step, so every reply that has arrived has been read.
-    pub(super) fn publish(&mut self, common: &mut CommonState, now: Instant) {
+    pub(super) fn publish(&mut self, table: &LockTable, common: &mut CommonState, now: Instant) {
         for outcome in common.outcomes.iter().flatten() {
             self.rounds
                 .note(outcome, self.absences.failed(), common, now);
         }
-        common.outcomes.get_or_insert_default().clear();
+        for outcome in common.outcomes.get_or_insert_default().drain(..) {
+            match outcome {
+                RoundOutcome::Answered => {
+                    _ = self
+                        .stalled_at
+                        .take_if(|at| now.since(*at) >= RECOVERED_AFTER)
+                }
+                RoundOutcome::Failed { votes, .. } => self.last_failure = Some((votes, now)),
+            }
+        }
         self.rounds.expire(now);
         let was_outage = self.signal.get() == Health::Outage;
         let health = match self.absences.judge(common, now) {
@@ -85,7 +115,11 @@ impl Outages {
             self.update_cause(common, now);
         }
         self.signal.set(health);
+        if self.stalls.check(health, table, common, now) {
+            self.stalled_at = Some(now);
+        }
         let has_recovered = health == Health::Available
+            && self.stalled_at.is_none()
             && !self.rounds.is_unresolved()
             && !common.nodes.is_rejected();
         if has_recovered && std::mem::take(&mut self.has_warned) {
@@ -103,8 +137,32 @@ impl Outages {
         }
     }
 
+    /// Says why a call for this lock has stalled: rounds have just failed, or else they have waited for slow nodes.
+    fn describe_stall(&self, spec: &Spec, common: &CommonState, now: Instant) -> String {
+        let has_fault =
+            |votes: &[Vote]| votes.iter().filter_map(Vote::fault).count() > common.quorum.spare();
+        let why = match &self.last_failure {
+            Some((votes, at)) if now.since(*at) < common.config.patience && has_fault(votes) => {
+                describe(votes, common)
+            }
+            _ => format!(
+                "the servers take {:.0?} to answer; run `quorumlock check`",
+                common.scheduler.latency()
+            ),
+        };
+        format!(
+            "lock {} has shown neither a grant nor a holder: {why}",
+            Printable(spec.resource())
+        )
+    }
+
     /// Counts and logs a run without a lock. Returns whether its try is to be made.
-    pub(super) fn on_unlocked_run(&mut self, common: &mut CommonState, now: Instant) -> bool {
+    pub(super) fn on_unlocked_run(
+        &mut self,
+        spec: &Spec,
+        common: &mut CommonState,
+        now: Instant,
+    ) -> bool {
         common.outbox.count(Meter::UnlockedRun);
         self.runs += 1;
         let interval = if self.has_warned {
@@ -114,6 +172,10 @@ impl Outages {
         };
         if self.warned_at.is_none_or(|at| now.since(at) >= interval) {
             (self.warned_at, self.has_warned) = (Some(now), true);
+            if self.stalled_at.is_some() {
+                self.cause = self.describe_stall(spec, common, now);
+            }
+            // An outage is the better explanation, if there is one.
             self.update_cause(common, now);
             let (cause, runs) = (self.cause.clone(), self.runs);
             common.outbox.log(LogEvent::Unlocked { cause, runs });
@@ -126,7 +188,11 @@ impl Outages {
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
-        let times = [self.absences.next_tick(), self.rounds.expires()];
+        let times = [
+            self.absences.next_tick(),
+            self.rounds.expires(),
+            self.stalls.next_check(),
+        ];
         times.into_iter().flatten().min()
     }
 }

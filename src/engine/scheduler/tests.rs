@@ -54,6 +54,20 @@ fn abandoned_round_lets_only_a_few_new_rounds_pass() {
     assert_eq!(order(false), rounds([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]));
 }
 
+#[test]
+fn only_a_current_backlog_sheds_callers() {
+    let mut model = Model::new(480, 50_000);
+    model.add_client(0, 500);
+    model.run(3);
+    let (scheduler, now) = (&mut model.clients[0].scheduler, model.now);
+    let limits = [700, 400, 700, 1_000].map(|left| now.after(ms(left)));
+    assert_eq!(
+        limits.map(|limit| scheduler.sheds(limit, now)),
+        [false, true, true, false]
+    );
+    assert!(!scheduler.sheds(now.after(TTL), now.after(TTL)));
+}
+
 fn with_many_extensions() -> Scheduler {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     for lock in 1..10_000 {

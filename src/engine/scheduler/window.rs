@@ -54,6 +54,9 @@ const CATCH_UP: f32 = 1.25;
 /// have shrunk by then.
 const TRIPS_ABOVE_TARGET: u32 = 3;
 
+/// The nodes are fast if their latency lets the window carry this many jobs a second. A lock takes two jobs.
+const FAST_RATE: f32 = 2_500.0;
+
 /// The timing of a job that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Sample {
@@ -81,6 +84,8 @@ pub(super) struct Window {
     ramp: f32,
     /// When half of the limit was last in use.
     used_at: Instant,
+    /// When a job was last answered at [`FAST_RATE`].
+    fast_at: Option<Instant>,
     phase: Phase,
     /// [`INITIAL_RATE`], until the first answer has used it.
     initial_rate: f32,
@@ -99,6 +104,7 @@ impl Window {
             size: 2.0 * MIN as f32,
             ramp: INITIAL as f32,
             used_at: Instant::from_nanos(0),
+            fast_at: None,
             timeout: client_timeout.as_secs_f32(),
             phase: Phase::Measuring(Instant::from_nanos(0)),
             initial_rate: if pipelined { INITIAL_RATE } else { 0.0 },
@@ -147,6 +153,10 @@ impl Window {
         (2.0 * self.base > self.timeout).then(|| Duration::from_secs_f32(self.base))
     }
 
+    pub(super) fn was_fast_since(&self, since: Instant) -> bool {
+        self.fast_at > Some(since)
+    }
+
     /// The largest window on this route.
     pub(super) fn ceiling(&self) -> usize {
         MAX.min((CEILING + CEILING_RATE * self.base) as usize)
@@ -177,6 +187,9 @@ impl Window {
         let latency = took.as_secs_f32().min(2.0 * timeout).max(1e-6);
         if sample.answered {
             self.latency = latency;
+            if self.limit() as f32 >= FAST_RATE * latency {
+                self.fast_at = Some(sample.ended);
+            }
             self.update_base(sample, in_flight);
         }
         if self.phase == Phase::Draining && in_flight <= 2 * MIN {

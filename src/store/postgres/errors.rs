@@ -137,11 +137,7 @@ fn server_fault(error: &DbError) -> Fault {
         Some(kind) if code == "55P03" => {
             let detail =
                 "another transaction has locked the table quorumlock_lease, or this lock's row";
-            // The wait for a row's owner names that row in the error's context.
-            match error.where_() {
-                Some(_) => Fault::new(kind, detail),
-                None => Fault::new(kind, detail).caused_by(Cause::TableLocked),
-            }
+            Fault::new(kind, detail)
         }
         kind => Fault::new(kind.unwrap_or(FaultKind::ServerError), error.message()),
     }

@@ -92,3 +92,31 @@ pub fn fail_open_work_goes_on_without_the_store(fixture: &Fixture) {
         soon(is_locked).await;
     });
 }
+
+/// The store runs only for moments, so it answers within `node_timeout` but serves fewer calls than arrive.
+pub fn fail_open_work_goes_on_with_a_slow_store(fixture: &Fixture) {
+    let client = fixture.client();
+    let run = |name: String| {
+        client
+            .lock(name)
+            .fail_open()
+            .try_run(async |held| held.is_some())
+    };
+    block_on(async {
+        drop(take(&client, "job").await);
+        let mut calls = Vec::new();
+        for _ in 0..10 {
+            fixture.pause();
+            for _ in 0..100 {
+                calls.push(tokio::spawn(run(calls.len().to_string())));
+            }
+            tokio::time::sleep(380 * MS).await;
+            fixture.resume();
+            tokio::time::sleep(2 * MS).await;
+        }
+        for call in calls {
+            assert!(call.await.expect("no panic").unwrap().is_some());
+        }
+        soon(async || run("job".into()).await.unwrap() == Some(true)).await;
+    });
+}

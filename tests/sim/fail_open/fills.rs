@@ -161,3 +161,37 @@ fn plain_fill_gives_up_as_soon_as_an_acquire() {
         ));
     }
 }
+
+/// The oldest caller would be cancelled during its fill, and so would each one after it.
+#[test]
+fn newest_caller_fills_first_in_an_outage() {
+    let world = world(3);
+    let (me, cache) = (process(&world, TTL), Cache::new(&world));
+    on_majority(&world, |server| server.hang());
+    let mut calls = Vec::new();
+    for number in 0..30 {
+        calls.push(cache.open(&me));
+        run(&world, ms(100));
+        if number >= 12 {
+            calls.remove(0).cancel();
+        }
+    }
+    assert_eq!(cache.fills.get(), 1);
+}
+
+/// The newest caller has never waited long enough to go on by itself.
+#[test]
+fn newer_callers_do_not_hold_up_a_stalled_fill() {
+    let (world, me, lock) = super::stalls::hasty_lock();
+    let cache = Cache::new(&world);
+    for _ in 0..30 {
+        let (cache, lock) = (cache.clone(), lock.fail_open());
+        world.spawn(me.0, async move {
+            lock.fill_once(|| cache.look(), |_| cache.fill())
+                .await
+                .is_ok()
+        });
+        run(&world, ms(100));
+    }
+    assert_eq!(cache.fills.get(), 1);
+}

@@ -126,7 +126,8 @@ fn short_ttl_of_one_lock_is_no_outage() {
     let me = process(&world, TTL);
     let hasty = me.1.lock("hasty").ttl(ms(200)).wait(ms(2_000));
     let call = start(&world, &me, &hasty, ms(1));
-    assert!(finish(&world, &call, TTL).unwrap_err().is_retryable());
+    // The call goes on by itself, since no round of this lock can succeed.
+    assert!(!done(&world, &call).is_locked);
     assert!(run_job(&world, &me).is_locked);
 }
 

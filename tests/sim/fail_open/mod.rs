@@ -4,6 +4,7 @@ mod fills;
 mod healthy;
 mod outages;
 mod random;
+mod stalls;
 mod turns;
 
 use std::time::Duration;

@@ -26,7 +26,7 @@ fn service_survives_random_outages() {
 }
 
 fn random_outages(world: &World) -> Result<Tally, String> {
-    let latency = [ms(1), ms(5), ms(20)][world.chance(3) as usize];
+    let latency = world.span(ms(1), ms(40));
     let recover = || {
         heal(world);
         (0..world.nodes()).for_each(|node| world.server(node).latency(latency / 2, latency));
@@ -35,15 +35,18 @@ fn random_outages(world: &World) -> Result<Tally, String> {
     let config = settings(world, TTL)
         .fencing(world.chance(3) > 0)
         .queue(world.chance(3) > 0);
-    // Nodes that answer too late for a short TTL are no outage, so a timeline has only one of the two.
-    let (ttl, faults) = [(TTL, 9), (TTL, 9), (ms(2_000), 8)][world.chance(3) as usize];
     if world.chance(4) == 0 {
         (0..world.nodes()).for_each(|node| world.server(node).mute());
     }
     let clients = [(); 2].map(|()| connected(world, config.clone()));
     let workers: [[Rc<Cell<bool>>; NAMES]; 2] = Default::default();
     let (mut calls, mut tally) = (Vec::new(), Tally::default());
-    let gap = [ms(50), ms(300), ms(1_500)][world.chance(3) as usize];
+    let gap = world.span(ms(20), ms(1_500));
+    // Further requests, each for a name of its own, arrive at this rate a second.
+    let (rate, mut other_names) = (
+        world.chance(support::pick(30, 300)) >> world.chance(6),
+        NAMES..,
+    );
     for _ in 0..80 {
         let (client, name) = (
             world.chance(2) as usize,
@@ -53,14 +56,19 @@ fn random_outages(world: &World) -> Result<Tally, String> {
             world,
             &clients[client],
             name,
-            ttl,
             &workers[client][name],
         ));
-        world.run_for(world.span(ms(0), gap))?;
+        let pause = world.span(ms(0), gap);
+        let others = (pause * rate as u32).as_secs() as u32;
+        for name in other_names.by_ref().take(others as usize) {
+            world.run_for(pause / (others + 1))?;
+            calls.push(request(world, &clients[0], name, &Rc::default()));
+        }
+        world.run_for(pause / (others + 1))?;
         match world.chance(12) {
             0 => recover(),
             1 => {
-                disturb(world, clients[client].0, faults);
+                disturb(world, clients[client].0);
                 tally.faults += 1;
             }
             _ => {}
@@ -84,8 +92,11 @@ fn random_outages(world: &World) -> Result<Tally, String> {
     Ok(tally)
 }
 
-/// Gives most nodes one of the first `faults` faults, usually the same one.
-fn disturb(world: &World, process: ProcessId, faults: u64) {
+/// Gives most nodes a fault, usually the same one. A third of the faults are latency, up to twice `node_timeout`.
+fn disturb(world: &World, process: ProcessId) {
+    let faults = 12;
+    let latency = world.span(ms(1), NODE_TIMEOUT);
+    let jitter = world.span(ms(0), latency);
     let usual = world.chance(faults);
     for node in 0..world.nodes() {
         let server = world.server(node);
@@ -104,7 +115,7 @@ fn disturb(world: &World, process: ProcessId, faults: u64) {
             5 => server.fail_with(FaultKind::Auth),
             6 => world.link(process, node).reset(Reset::Before),
             7 => world.link(process, node).swallow(),
-            _ => server.latency(ms(300), ms(400)),
+            _ => server.latency(latency - jitter, latency),
         }
     }
 }
@@ -123,20 +134,20 @@ fn request(
     world: &World,
     who: &Process,
     name: usize,
-    ttl: Duration,
     is_working: &Rc<Cell<bool>>,
 ) -> Task<Result<bool, String>> {
     let wait = [ms(0), ms(100), ms(700), ms(5_000)][world.chance(4) as usize];
     let lock = who.1.lock(format!("name-{name}")).wait(wait);
+    let ttl = world.span(ms(1_000), 3 * TTL).min(TTL);
+    let lock = lock.ttl(ttl);
     let (variant, lock) = match world.chance(6) {
         0 => ("attempts", lock.retry_attempts(2)),
         1 => ("label", lock.label("worker")),
-        2 => ("own ttl", lock.ttl(ttl)),
         _ => ("plain", lock),
     };
     let (fills, called) = (world.chance(3) == 0, world.elapsed());
     let context = format!(
-        "p{} name-{name} at {called:?}, {variant}, wait {wait:?}, fills {fills}",
+        "p{} name-{name} at {called:?}, {variant}, ttl {ttl:?}, wait {wait:?}, fills {fills}",
         who.0
     );
     let cancel_after = if world.chance(10) == 0 {

@@ -17,6 +17,7 @@ fn order_holds_as_an_outage_begins_and_ends() {
     for fault in [
         |server: &Server| server.kill(),
         |server: &Server| server.hang(),
+        |server: &Server| server.fail_with(quorumlock::FaultKind::OutOfMemory),
     ] {
         let world = world(5);
         let me = process(&world, TTL);
