@@ -109,6 +109,28 @@ impl Lock {
         wait(self.lock.run(async |held| work(held)))
     }
 
+    /// As [`Lock::run`], but tries only once, and returns `None` without starting `work` if the lock is contended.
+    ///
+    /// # Errors
+    /// As for [the async call](crate::Lock::try_run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// let lock = quorumlock::blocking::Client::in_memory(5).lock("refresh");
+    /// assert_eq!(lock.try_run(|_held| 7).unwrap(), Some(7));
+    /// let _guard = lock.acquire().unwrap();
+    /// assert_eq!(lock.try_run(|_held| 7).unwrap(), None);
+    /// # }
+    /// ```
+    pub fn try_run<T, F>(&self, work: F) -> Result<Option<T>, RunError>
+    where
+        F: FnOnce(Held) -> T,
+    {
+        wait(self.lock.try_run(async |held| work(held)))
+    }
+
     /// Sets how long the lock lasts unless it is extended: see [`Lock::ttl`](crate::Lock::ttl).
     ///
     /// ```

@@ -1,5 +1,8 @@
 //! Runs work under a lock, and stops it if the lock is lost.
 
+use std::time::Duration;
+
+use futures::FutureExt;
 use tracing::{Instrument, warn};
 
 use super::{Lock, acquire};
@@ -12,6 +15,10 @@ impl Lock {
     /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. That does not stop tasks
     /// that it has spawned, or blocking code. `work` may return any type. If it returns a `Result`, the call ends in
     /// `await??`, as with `tokio::time::timeout`: the first `?` is for the lock, the second one for the work.
+    ///
+    /// In a request handler, set a [`wait`](Lock::wait) that leaves time for the work. To skip the work if the lock is
+    /// held, use [`Lock::try_run`]. A helper that takes `work: impl AsyncFnOnce(Held) -> T` passes it on as
+    /// `async |held| work(held).await`, because that bound does not imply `FnOnce`.
     ///
     /// # Errors
     /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
@@ -56,6 +63,50 @@ impl Lock {
         W: Future<Output = T>,
     {
         self.clone().run_owned(work)
+    }
+
+    /// As [`Lock::run`], but tries only once, and returns `None` without starting `work` if the lock is contended.
+    ///
+    /// A set is contended if any of its locks is, and a semaphore if all its permits are. As with [`Lock::try_acquire`],
+    /// a refusal does not prove that another caller is doing the work; [`Lock::acquire_unless_held`] confirms a holder.
+    ///
+    /// # Errors
+    /// As for [`Lock::run`], except [`AcquireError::Contended`](crate::AcquireError::Contended). An outage is an error,
+    /// whereas [`FailOpen::try_run`](crate::FailOpen::try_run) then works without the lock.
+    ///
+    /// # Cancel safety
+    /// As for [`Lock::run`].
+    ///
+    /// # Round trips
+    /// Those of [`Lock::try_acquire`], and one for the release.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let lock = client.lock("refresh");
+    /// assert_eq!(lock.try_run(async |_held| 7).await?, Some(7));
+    /// let _guard = lock.acquire().await?;
+    /// assert_eq!(lock.try_run(async |_held| 7).await?, None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("try_with_lock"))]
+    pub fn try_run<T, F, W>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<Option<T>, RunError>> + use<T, F, W>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        let run = self.clone().wait(Duration::ZERO).run_owned(work);
+        run.map(|outcome| match outcome {
+            Err(error) if error.is_contended() => Ok(None),
+            outcome => outcome.map(Some),
+        })
     }
 
     /// As [`Lock::run`], but takes the `Lock` instead of cloning it.
