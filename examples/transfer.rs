@@ -12,6 +12,7 @@ mod local;
 
 use std::error::Error;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use quorumlock::fence::Highest;
 use quorumlock::{Client, RunError};
@@ -75,7 +76,10 @@ async fn transfer(
     if from.name == to.name {
         return Ok(());
     }
-    let both = client.lock_all([from.name, to.name]);
+    // The wait must leave time for the work within the timeout of the customer's request.
+    let both = client
+        .lock_all([from.name, to.name])
+        .wait(Duration::from_secs(5));
     both.run(async |held| {
         let (left, more) = (from.cents() - cents, to.cents() + cents);
         // However long this takes, no other client changes the two accounts while the lock is held.

@@ -51,9 +51,9 @@
 //!
 //! # When a lock is not free
 //!
-//! [`Lock::acquire`] waits for up to 30 seconds by default. [`Lock::try_acquire`] does not
-//! wait. The error says whether the lock is held or the nodes are failing, with the answer of every
-//! node:
+//! [`Lock::acquire`] waits for up to 30 seconds by default, so set a shorter [`Lock::wait`] in a request handler.
+//! [`Lock::try_run`] skips its work instead of waiting, and [`Lock::try_acquire`] fails. The error says whether the
+//! lock is held or the nodes are failing, with the answer of every node:
 //!
 //! ```
 //! # #[cfg(feature = "test-util")] {

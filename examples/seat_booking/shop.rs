@@ -15,6 +15,9 @@ pub const LEASE: Duration = Duration::from_millis(600);
 /// The node timeout, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_millis(300);
 
+/// How long a request waits for a reserved seat. It must leave time for the database within the request's timeout.
+const WAIT: Duration = Duration::from_secs(5);
+
 /// One web server's connections to the locks and to the database.
 pub struct Shop {
     pub locks: Client,
@@ -63,7 +66,7 @@ impl Shop {
     /// Like `reserve`, but waits until the seat's lock is free.
     pub async fn wait_for(&mut self, seat: i32) -> Result<Reserved, Failure> {
         let lock = self.locks.lock(database::name(seat)).ttl(self.lease);
-        let guard = lock.acquire().await?;
+        let guard = lock.wait(WAIT).acquire().await?;
         self.begin(seat, guard).await
     }
 

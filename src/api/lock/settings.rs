@@ -18,6 +18,10 @@ impl Lock {
     /// Sets how long [`Lock::acquire`] waits, overriding the client's `wait`. The limit is independent of the TTL.
     /// Zero makes a single try, as [`Lock::try_acquire`] does.
     ///
+    /// **In a request handler, keep the wait plus the work below the request's timeout.** The lock goes to the caller
+    /// that has waited longest. With a longer wait, that caller is about to be cancelled, and so is each one after it.
+    /// Once such a queue has formed, no work finishes for as long as requests keep coming.
+    ///
     /// A round that is in flight at the end of the wait is completed, so the call may take one `node_timeout`
     /// longer. While the client is still connecting, a wait shorter than `node_timeout` may take as long as a single
     /// try: 2 s or twice `node_timeout`, whichever is longer.

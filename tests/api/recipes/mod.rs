@@ -1,6 +1,7 @@
 //! The recipes of docs/recipes.md for request handlers and shutdown.
 
 mod http_status;
+mod request_timeouts;
 mod run;
 mod run_to_end;
 mod serve;

@@ -10,13 +10,15 @@ use quorumlock::{Client, RunError};
 
 use crate::reports::Refusal;
 
+/// How long a request waits for the lock. This plus one rendering must stay below the HTTP client's timeout, or the lock
+/// goes to requests that are about to be cancelled.
+const WAIT: Duration = Duration::from_secs(2);
+
 pub async fn show(
     State(client): State<Client>,
     Path(name): Path<String>,
 ) -> Result<String, Refusal> {
-    let lock = client
-        .lock(format!("preview/{name}"))
-        .wait(Duration::from_secs(5));
+    let lock = client.lock(format!("preview/{name}")).wait(WAIT);
     let preview = lock.fail_open().run(|_held| render(&name)).await;
     Ok(preview.map_err(RunError::from)?)
 }

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 
-/// How long a request waits for the lock. Keep it below the HTTP client's timeout.
+/// How long a request waits for the lock. This plus the writing must stay below the HTTP client's timeout.
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// The simulated time that writing the report takes.
