@@ -35,6 +35,10 @@ impl Lock {
     /// call `look` again. If `fill` fails or its process dies, one of those callers takes over. The value itself never
     /// passes through the lock's store.
     ///
+    /// **While fills fail or store nothing, the callers therefore fill one after another.** In a request handler, set a
+    /// short [`wait`](Lock::wait), and compute the value yourself if that ends or the cache is unreadable. "Fill a cache
+    /// once" in the repository's `docs/recipes.md` shows how.
+    ///
     /// A caller whose wait fails calls `look` once more before it gives up. With [`Lock::at_least`] the lock stays taken
     /// after the fill, so the waiting callers of other clients get the value only when that time or their wait ends.
     /// To fill the cache during an outage too, use [`FailOpen::fill_once`](crate::FailOpen::fill_once).
@@ -60,7 +64,8 @@ impl Lock {
     /// let cache = std::sync::OnceLock::new();
     /// let look = || async { std::io::Result::Ok(cache.get().copied()) };
     /// let fill = async |_held| Ok(*cache.get_or_init(|| 6 * 7));
-    /// assert_eq!(client.lock("answer").fill_once(look, fill).await??, 42);
+    /// let lock = client.lock("answer").wait(std::time::Duration::from_secs(3));
+    /// assert_eq!(lock.fill_once(look, fill).await??, 42);
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```

@@ -25,6 +25,7 @@ const TTL: Duration = Duration::from_secs(10);
 #[test]
 fn page_shows_the_tested_code() {
     for file in [
+        include_str!("../../../examples/cache/recipe.rs"),
         include_str!("http_status.rs"),
         include_str!("run_to_end.rs"),
         include_str!("serve.rs"),

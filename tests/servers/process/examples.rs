@@ -77,7 +77,9 @@ fn run(name: &str, nodes: &Cluster, postgres: Option<&Postgres>) -> String {
 
 fn run_on(name: &str, nodes: &str, postgres: Option<&Postgres>) -> String {
     let mut command = Command::new(program(name));
-    command.env("QUORUMLOCK_NODES", nodes);
+    command
+        .env("QUORUMLOCK_NODES", nodes)
+        .env_remove("CACHE_URL");
     if let Some(postgres) = postgres {
         command.env("QUORUMLOCK_POSTGRES", postgres.config("postgres"));
     }
@@ -118,7 +120,7 @@ fn run_by_default(name: &str, base: u16) -> Output {
 #[test]
 fn examples_use_the_local_nodes_or_say_how_to_start_them() {
     let base = free_base_port(23_000);
-    let names = "blocking check first_lock leader_election migration operator prometheus seat_booking \
+    let names = "blocking cache check first_lock leader_election migration operator prometheus seat_booking \
                  shared_file transfer uploads";
     for name in names.split(' ') {
         let output = run_by_default(name, base);
@@ -237,6 +239,19 @@ fn transfers_in_both_directions_lose_no_money() {
 fn uploads_example_runs_three_at_a_time() {
     let told = run("uploads", &Cluster::start(3), None);
     assert!(told.contains("12 files uploaded, 3 at a time"), "{told}");
+}
+
+/// `cache.rs` runs this example's recipe through other faults.
+#[test]
+fn cache_example_saves_queries_with_and_without_a_majority() {
+    let nodes = Cluster::start(3);
+    assert_eq!(run("cache", &nodes, None), "requests: 90, queries: 1\n");
+    nodes.iter().take(2).for_each(Server::kill);
+    let told = run("cache", &nodes, None);
+    assert!(
+        (1..=3).any(|count| told.ends_with(&format!(" {count}\n"))),
+        "{told}"
+    );
 }
 
 /// Starts a candidate, and sends its output lines to `news`.

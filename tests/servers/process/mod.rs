@@ -1,6 +1,7 @@
 //! Tests that run a client in a separate process in order to kill, stop or fork it, and tests of the example programs.
 
 mod blocked;
+mod cache;
 mod close;
 #[cfg(feature = "postgres")]
 mod examples;
