@@ -12,7 +12,8 @@ impl Lock {
     ///
     /// The client's `retry.delay`, `retry.max_delay` and `retry.jitter` set the time between attempts. The call ends
     /// with its last attempt or at the end of [`Lock::wait`], whichever comes first. It makes no difference which task
-    /// or process holds the lock, or how many others wait for it.
+    /// or process holds the lock, or how many others wait for it. Only the wait limits how long a caller that
+    /// [fails open](Lock::fail_open) waits for its turn in an outage.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

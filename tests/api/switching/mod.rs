@@ -7,7 +7,8 @@ mod recipes;
 
 use std::time::Duration;
 
-use quorumlock::testing::Cluster;
+use quorumlock::RestartGuard;
+use quorumlock::testing::{Cluster, Node};
 use tokio::time::sleep;
 
 #[test]
@@ -42,6 +43,24 @@ async fn unlock_fails_only_for_a_lost_lock() {
     assert!(locks.lock(&client, "job", ttl).await.unwrap());
     (0..3).for_each(|node| cluster.node(node).kill());
     locks.unlock("job").await.unwrap();
+}
+
+/// The porting table names the setting, and "Test your service" in docs/recipes.md says that it needs `append_only`.
+#[tokio::test(start_paused = true)]
+async fn trust_aof_locks_after_a_restart_with_append_only_files() {
+    for has_files in [true, false] {
+        let cluster = Cluster::with_tokio_clock(3);
+        cluster
+            .nodes()
+            .iter()
+            .for_each(|node| node.append_only(has_files));
+        let config = cluster.config().restart_guard(RestartGuard::TrustAof);
+        let lock = cluster.client_with(config).unwrap().lock("job");
+        lock.run(async |_held| ()).await.unwrap();
+        sleep(Duration::from_secs(20)).await;
+        cluster.nodes().iter().for_each(Node::restart_with_data);
+        assert_eq!(lock.wait(Duration::from_secs(3)).await.is_ok(), has_files);
+    }
 }
 
 #[tokio::test(start_paused = true)]
