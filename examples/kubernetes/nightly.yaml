@@ -172,6 +172,13 @@ metadata:
   name: nightly
 spec:
   # The command below repeats the schedule and the time zone, so that all clusters agree on which run is due.
+  # --schedule follows cron, and also accepts Kubernetes' 0/5, and ? in the day fields. Three cases differ:
+  #
+  # - If both day fields are set and one is a step such as */2, --schedule needs both to match, and Kubernetes either.
+  #   Write the step as a range, such as 1-31/2.
+  # - For a time in the hour that summer time skips, --schedule has a tick at the end of that hour, but Kubernetes
+  #   starts no job. Use UTC, or another hour.
+  # - --schedule refuses "@every 1h". Use --once-per 1h.
   schedule: "0 3 * * *"
   timeZone: Europe/Berlin
   # The lock keeps other jobs out; this only keeps pods from piling up.

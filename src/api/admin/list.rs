@@ -88,9 +88,9 @@ impl Client {
     /// Lists the locks whose resource begins with `prefix`, each with the state that a quorum reports. An empty prefix
     /// lists all locks.
     ///
-    /// Names are looked for on all nodes (on Redis with `SCAN`), in small steps, for 10 s at most. The result has
-    /// up to 10,000 locks; [`Listing::complete`] says whether there may be more. The user needs `+scan`
-    /// in addition to the permissions for a lock. The call never fails: the faults of nodes are reported in the
+    /// Names are looked for on all nodes (on Redis with `SCAN`), in small steps, for at most 10 s and 16 MiB of keys on
+    /// each. The result has up to 10,000 locks; [`Listing::complete`] says whether there may be more. The user needs
+    /// `+scan` in addition to the permissions for a lock. The call never fails: the faults of nodes are reported in the
     /// listing.
     ///
     /// # Cancel safety

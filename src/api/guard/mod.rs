@@ -39,8 +39,8 @@ pub use lost::Lost;
 /// The guard extends the lock automatically unless `auto_extend` is off. Dropping the guard starts the release and
 /// needs no runtime; [`Guard::release`] also waits for the result. A drop does not block, with one exception: if the
 /// `Client` and all its `Lock` values are already dropped, the last guard waits up to half a second for the release to
-/// be sent. A guard that is leaked (`std::mem::forget`) keeps extending the lock until `max_hold`, or until the process
-/// ends.
+/// be sent. A guard that is leaked (`std::mem::forget`) keeps extending the lock until `max_hold` passes, the client
+/// is closed, or the process ends.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {

@@ -38,7 +38,8 @@ impl Lock {
     /// Nothing is held after an error.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the acquisition, and releases any lock that was already granted.
+    /// Dropping the future ends the acquisition, and releases any lock that was already granted. A future that you keep
+    /// but no longer poll still gets its lock and keeps it, so drop a future that you do not need.
     ///
     /// # Tests with a paused clock
     /// Under tokio's `start_paused = true`, a `tokio::time::timeout` around this call ends at once,
