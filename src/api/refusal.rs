@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::error::ConfigError;
 
-/// The hashes of the causes that were logged; zero is a free slot. They belong to the process, because an invalid set
-/// has no client, and some programs make a client for each call. A forked child could inherit a mutex locked.
+/// The hashes of the causes that were logged. Zero marks a free slot, and a full table ends the logging.
+///
+/// The table is global: an invalid lock set has no client to keep it, and a program that creates a client for each call
+/// would log each call. It uses atomics, because a child that is forked while a mutex is locked could never lock it.
 static LOGGED: [AtomicU64; 64] = [const { AtomicU64::new(0) }; 64];
 
 /// Logs `error`, unless its cause was logged before, and returns it.

@@ -28,7 +28,7 @@ impl Work {
     }
 }
 
-/// A release that the node is not yet known to have carried out.
+/// A release that the connection may have to send again.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PendingRelease {
     /// The id of the engine's request, or `None` once the engine has its reply. Only the first attempt's outcome is
@@ -38,6 +38,7 @@ pub(crate) struct PendingRelease {
     pub(crate) owner: OwnerToken,
     /// The time by which the key has expired, after which the release can be dropped.
     pub(crate) until: Instant,
-    /// Whether the node has carried it out, so that it is repeated only in case its grant arrives late.
+    /// Whether the node has executed this release at least once. A confirmed release stays pending only while a delayed
+    /// grant may still arrive and set the key again.
     pub(crate) is_confirmed: bool,
 }
