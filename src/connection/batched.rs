@@ -139,6 +139,7 @@ fn op_of(work: &Work) -> Op {
             key: Arc::clone(&release.key),
             owner: release.owner,
             until: release.until,
+            is_rollback: release.is_rollback,
         },
         Work::Subscription { key, wanted } => {
             let key = Arc::clone(key);

@@ -39,13 +39,19 @@ impl Connection {
             self.liveness.on_awaited_request(oldest);
         }
         match op {
-            Op::Release { key, owner, until } => {
+            Op::Release {
+                key,
+                owner,
+                until,
+                is_rollback,
+            } => {
                 let release = PendingRelease {
                     id: Some(id),
                     key,
                     owner,
                     until: until.after(self.settings.release_grace),
                     is_confirmed: false,
+                    is_rollback,
                 };
                 self.release(release, now);
             }

@@ -93,8 +93,10 @@ impl PendingReleases {
             .extend(owners.map(|owner| (owner.sharing(), until)));
     }
 
-    /// The node has carried out a release. It is repeated while a late grant is expected. If it has
-    /// found no key, it is repeated at least once, since the grant of a ticket is on another client's connection.
+    /// The node has carried out a release. It is repeated while a late grant is expected.
+    ///
+    /// A release that has found no key may have overtaken its grant, and is then repeated soon. The grant of a lease
+    /// may be on the connection of another client with its ticket. A rollback can overtake only a late grant.
     pub(super) fn on_confirmed(
         &mut self,
         mut release: PendingRelease,
@@ -103,9 +105,11 @@ impl PendingReleases {
     ) {
         self.next_trial = None;
         let is_first = !mem::replace(&mut release.is_confirmed, true);
-        if is_first && !found_key && release.until > now {
+        let expects_late_grant = self.late_grant(&release).is_some_and(|until| until > now);
+        let may_precede_grant = !found_key && (expects_late_grant || !release.is_rollback);
+        if is_first && may_precede_grant && release.until > now {
             self.push(release, now);
-        } else if self.late_grant(&release).is_some_and(|until| until > now) {
+        } else if expects_late_grant {
             self.schedule(release, now.after(REPEAT_DELAY));
         }
     }
@@ -272,6 +276,7 @@ mod tests {
             owner: OwnerToken::new([1; 20]),
             until: Instant::FAR,
             is_confirmed: false,
+            is_rollback: false,
         }
     }
 
@@ -328,6 +333,7 @@ mod tests {
                 owner: OwnerToken::new([byte; 20]),
                 until: now.after(Duration::from_secs(10)),
                 is_confirmed: false,
+                is_rollback: false,
             };
             pending.push(release, now);
             pending.expire(now);

@@ -118,6 +118,9 @@ pub(crate) enum Op {
         key: Arc<[u8]>,
         owner: OwnerToken,
         until: Instant,
+        /// Whether the release undoes a failed round (P3). A round has no ticket, so only this client's own requests
+        /// can set the owner's key.
+        is_rollback: bool,
     },
     /// Block new readers for `ttl_millis` (P20).
     SetWriterIntent {

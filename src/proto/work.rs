@@ -41,4 +41,6 @@ pub(crate) struct PendingRelease {
     /// Whether the node has executed this release at least once. A confirmed release stays pending only while a delayed
     /// grant may still arrive and set the key again.
     pub(crate) is_confirmed: bool,
+    /// See [`Op::Release`].
+    pub(crate) is_rollback: bool,
 }

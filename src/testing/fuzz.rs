@@ -92,6 +92,7 @@ fn ops() -> [Op; 7] {
             key: Arc::clone(&key),
             owner,
             until: Instant::FAR,
+            is_rollback: false,
         },
         Op::Grant {
             slot: crate::proto::slot_of(&key),

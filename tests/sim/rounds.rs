@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, World};
 use quorumlock::{AcquireError, Client, FaultKind, Guard, Vote};
 
-use crate::common::{JOB, acquire, finish, ms, process, run, world};
+use crate::common::{JOB, acquire, finish, ms, process, run, served, world};
 
 const TTL: Duration = ms(3_000);
 
@@ -72,4 +72,17 @@ fn grant_from_a_restarted_node_is_reported_as_restarting() {
         let fault = (node < 3).then_some(FaultKind::Restarting);
         assert_eq!(vote.vote.fault(), fault, "{error}");
     }
+}
+
+/// The third refusal ends the round, so the two slowest nodes get a rollback, which finds no key.
+#[test]
+fn refused_try_is_rolled_back_once() {
+    let world = world(5);
+    let (rival, me) = (warm(&world), warm(&world));
+    let _theirs = acquire(&world, &rival);
+    run(&world, ms(50));
+    once(&world, &me).unwrap_err();
+    let before = served(&world);
+    run(&world, ms(300));
+    assert_eq!(served(&world) - before, 2, "{}", world.log());
 }

@@ -228,3 +228,23 @@ fn release_removes_the_default_label_of_an_attached_lease() {
     run(&world, ms(100));
     assert_eq!(world.server(0).keys(), [""; 0]);
 }
+
+/// The first holder's grant reaches one node only after another client has released the ticket there.
+#[test]
+fn release_that_overtakes_the_grant_is_repeated() {
+    let world = world(3);
+    let (first, second) = (process(&world, TTL), process(&world, TTL));
+    world.link(first.0, 2).hold();
+    let detach = world.spawn(first.0, acquire(&world, &first).detach());
+    let ticket = finish(&world, &detach, TTL).unwrap();
+    let release = world.spawn(second.0, second.1.release_ticket(&ticket));
+    finish(&world, &release, TTL).unwrap();
+    run(&world, ms(10));
+    // The grant arrives without a reply, so the first holder cannot remove its key.
+    world.link(first.0, 2).retransmit_late(ms(0));
+    world.link(first.0, 2).mend();
+    run(&world, ms(10));
+    assert_eq!(world.cluster().copies(JOB), 1, "{}", world.log());
+    run(&world, ms(100));
+    assert_clean(&world, "after the second release");
+}

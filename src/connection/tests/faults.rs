@@ -187,8 +187,8 @@ fn forbidden_release_is_not_retried() {
     assert_eq!(bench.commands().len(), 0);
 }
 
-/// A release that finds no key is sent exactly once more, because a grant from an old connection may reach the server
-/// after the first release.
+/// A release that finds no key is sent exactly once more, because the grant of a ticket is on another client's
+/// connection, and may reach the server after the first release.
 #[test]
 fn release_that_found_no_key_is_retried_once() {
     let mut bench = Bench::ready();
@@ -202,6 +202,34 @@ fn release_that_found_no_key_is_retried_once() {
     bench.wait(100 * MS);
     assert_eq!(bench.commands().len(), 0);
     assert_eq!(bench.events(), []);
+}
+
+/// A rollback follows its grant on one connection. It can overtake the grant only if that connection has ended.
+#[test]
+fn rollback_is_repeated_only_if_its_grant_may_be_late() {
+    for is_late in [false, true] {
+        let mut bench = Bench::ready();
+        bench.ask(1, grant());
+        bench.commands();
+        if is_late {
+            bench.hang_up();
+            bench.wait(100 * MS);
+            bench.connect();
+        } else {
+            bench.says(&format!("$-1\r\n{}", bulk(MARKER)));
+        }
+        let rollback = Op::Release {
+            key: key("job"),
+            owner: owner(1),
+            until: bench.now.after(TIMEOUT),
+            is_rollback: true,
+        };
+        bench.ask(2, rollback);
+        assert_eq!(bench.commands(), ["EVAL"]);
+        bench.says(":0\r\n");
+        bench.wait(100 * MS);
+        assert_eq!(bench.commands().len(), usize::from(is_late));
+    }
 }
 
 /// The server's script cache may have been flushed, so the process must stay for the reply to a release by digest.
@@ -231,6 +259,7 @@ fn grant_is_resent_after_failed_release() {
             key: key("job"),
             owner: owner(2),
             until,
+            is_rollback: false,
         };
         bench.ask(1, release(until));
         bench.commands();
@@ -263,6 +292,7 @@ fn grant_is_resent_after_retried_release() {
         key: key("job"),
         owner: owner(2),
         until,
+        is_rollback: false,
     };
     bench.ask(1, other);
     bench.ask(2, grant());
@@ -289,6 +319,7 @@ fn grant_is_not_resent_after_its_own_release() {
             key: key("job"),
             owner,
             until,
+            is_rollback: false,
         };
         bench.ask(1, release(owner(2)));
         bench.ask(2, grant());

@@ -250,6 +250,7 @@ fn release_of(name: &str, until: Instant) -> Op {
         key: key(name),
         owner: owner(1),
         until,
+        is_rollback: false,
     }
 }
 

@@ -73,6 +73,7 @@ fn some(number: u8, now: Instant) -> Op {
             key,
             owner,
             until: now.after(Duration::from_millis(u64::from(number))),
+            is_rollback: false,
         },
         9..11 => extend(),
         11 => Op::Raise {

@@ -184,7 +184,12 @@ fn grant_of(byte: u8, proposal: Option<u64>, contended: bool) -> Op {
 fn release_by(byte: u8) -> Op {
     let (key, owner) = (key("job"), owner(byte));
     let until = Instant::from_nanos(0);
-    Op::Release { key, owner, until }
+    Op::Release {
+        key,
+        owner,
+        until,
+        is_rollback: false,
+    }
 }
 
 const RELEASED: Reply = Reply::Released {
@@ -452,7 +457,12 @@ fn release_still_precedes_grant_after_script_flush() {
             unreachable!()
         };
         let until = now.after(Duration::from_secs(60));
-        let op = Op::Release { key, owner, until };
+        let op = Op::Release {
+            key,
+            owner,
+            until,
+            is_rollback: false,
+        };
         live.node.request(Request { id: 0, op }, now);
         let granted = live.ask(grant_of(2, Some(1280), false));
         assert!(matches!(granted, Reply::Granted { .. }), "{granted:?}");

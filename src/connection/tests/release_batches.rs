@@ -5,7 +5,15 @@ use super::*;
 fn release_as(bench: &mut Bench, id: RequestId, name: &str) {
     let (key, owner) = (key(name), owner(1).waking_queue());
     let until = bench.now.after(10 * TIMEOUT);
-    bench.ask(id, Op::Release { key, owner, until });
+    bench.ask(
+        id,
+        Op::Release {
+            key,
+            owner,
+            until,
+            is_rollback: false,
+        },
+    );
 }
 
 /// A connection whose server has answered `reply` to the trial call that checks whether it accepts batched releases.

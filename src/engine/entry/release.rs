@@ -163,6 +163,7 @@ impl ReleaseRound {
             key: Arc::clone(&key),
             owner,
             until,
+            is_rollback: !self.ends_lease(),
         };
         self.id = Some(common.outbox.request(self.targets, lock, &release));
         // The record goes second: while the key exists, a renewal may write it again.

@@ -210,6 +210,7 @@ async fn holder_label_and_has_waiters_key_move_to_a_replacement_lease() {
         key: Arc::clone(&key),
         owner,
         until,
+        is_rollback: false,
     };
     // The first release still finds the waiter mark, and reports the waiter.
     for (deleted, listeners) in [(true, 2), (false, 0)] {
@@ -302,6 +303,7 @@ async fn fencing_token_increases_even_if_the_client_proposes_a_lower_one() {
             key: key(1),
             owner,
             until,
+            is_rollback: false,
         };
         store.serve(&[release]).await.unwrap();
     }
