@@ -203,10 +203,14 @@ impl Server {
             self.paths.entry(client).or_insert(Path::Held(now));
             return;
         }
-        self.paths.insert(client, Path::Blackhole);
+        // Packets that the path has held back are still in flight, although their arrival time has passed.
+        let open_until = match self.paths.insert(client, Path::Blackhole) {
+            Some(Path::Held(since)) => since.before(Duration::from_nanos(1)),
+            _ => now,
+        };
         for id in self.conns_of(client) {
             if let Some(conn) = self.conns.get_mut(&id) {
-                conn.silent |= conn.to_server.lose(now) | conn.to_client.lose(now);
+                conn.silent |= conn.to_server.lose(open_until) | conn.to_client.lose(open_until);
             }
         }
     }

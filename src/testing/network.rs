@@ -39,8 +39,8 @@ pub(super) struct Packet {
 pub(super) enum Path {
     #[default]
     Open,
-    /// Packets that would arrive after this instant are held back. They arrive once the path heals, as TCP would
-    /// retransmit them.
+    /// Packets that would arrive at this instant or later are held back. They arrive once the path heals, as TCP would
+    /// retransmit them. The instant itself is included, because on a paused clock all later packets may arrive at it.
     Held(Instant),
     /// Every packet is lost, and a connection that has lost a packet never delivers anything again.
     Blackhole,
@@ -62,7 +62,7 @@ impl Direction {
     pub(super) fn first(&self, path: Path) -> Option<&Packet> {
         let first = self.packets.front()?;
         match path {
-            Path::Held(since) if first.arrives > since => None,
+            Path::Held(since) if first.arrives >= since => None,
             _ => Some(first),
         }
     }

@@ -128,7 +128,7 @@ impl Node {
         self.act("loses its data", Server::wipe);
     }
 
-    /// Sets the one-way network latency of requests and replies.
+    /// Sets the one-way network latency of requests and replies. Those in flight keep their arrival time.
     pub fn delay(&self, latency: Duration) {
         self.act("", |server, _| server.latency = (latency, latency));
     }

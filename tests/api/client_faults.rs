@@ -43,6 +43,18 @@ async fn cut_off_holder_survives_only_a_short_partition() {
     assert!(holder.lock("x").acquire().await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn crash_drops_the_release_of_a_cut_off_client() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let holder = cluster.client();
+    let guard = holder.lock("x").acquire().await.unwrap();
+    cluster.cut_off(&holder);
+    drop(guard);
+    sleep(SECOND / 100).await;
+    cluster.crash(&holder);
+    assert_eq!(cluster.copies("x"), 3);
+}
+
 #[test]
 #[should_panic(expected = "another cluster")]
 fn client_of_another_cluster_is_refused() {

@@ -16,6 +16,7 @@ mod disagreement;
 mod fail_open;
 mod fuzz;
 mod in_memory;
+mod injected_faults;
 mod jobs;
 mod long_ttls;
 mod ready;

@@ -1,0 +1,96 @@
+//! An injected fault affects the very next call, even if the clock has not moved.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorumlock::testing::{Clock, Cluster, Node};
+use quorumlock::{Client, FaultKind};
+use tokio::time::timeout;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+enum Fault {
+    OfClient(fn(&Cluster, &Client)),
+    OfNodes(fn(&Node)),
+    /// A fault of the nodes that spares open connections.
+    OfDials(fn(&Node)),
+}
+
+const FAULTS: [(&str, Fault); 11] = [
+    ("cut_off", Fault::OfClient(Cluster::cut_off)),
+    ("crash", Fault::OfClient(Cluster::crash)),
+    ("hang", Fault::OfNodes(Node::hang)),
+    ("kill", Fault::OfNodes(Node::kill)),
+    ("restart_empty", Fault::OfNodes(Node::restart_empty)),
+    ("restart_with_data", Fault::OfNodes(Node::restart_with_data)),
+    ("wipe", Fault::OfNodes(Node::wipe)),
+    ("delay", Fault::OfNodes(|node| node.delay(60 * SECOND))),
+    (
+        "fail_with",
+        Fault::OfNodes(|node| node.fail_with(FaultKind::Busy)),
+    ),
+    (
+        "fail_next",
+        Fault::OfNodes(|node| node.fail_next(FaultKind::OutOfMemory, 100)),
+    ),
+    ("refuse", Fault::OfDials(Node::refuse)),
+];
+
+/// Injects each fault into a cluster of its own, and expects the next try to fail. `new` returns the cluster, and its
+/// clock if the test has to advance that.
+async fn assert_next_try_fails(new: fn() -> (Cluster, Option<Clock>)) {
+    let cases = FAULTS.map(async |(name, fault)| {
+        let (cluster, clock) = new();
+        let mut client = cluster.client();
+        client.lock("before").run(async |_| ()).await.unwrap();
+        match fault {
+            Fault::OfClient(inject) => inject(&cluster, &client),
+            Fault::OfNodes(inject) => cluster.nodes().iter().for_each(inject),
+            Fault::OfDials(inject) => {
+                cluster.nodes().iter().for_each(inject);
+                client = cluster.client();
+            }
+        }
+        let mut call = pin!(client.lock("after").try_acquire());
+        for _ in 0..200 {
+            if let Ok(outcome) = timeout(SECOND / 10, &mut call).await {
+                return assert!(outcome.is_err(), "{name} had no effect");
+            }
+            if let Some(clock) = &clock {
+                clock.advance(SECOND / 2);
+            }
+        }
+        panic!("the try after {name} did not end");
+    });
+    join_all(cases).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn faults_apply_at_once_on_a_paused_clock() {
+    assert_next_try_fails(|| (Cluster::with_tokio_clock(3), None)).await;
+}
+
+#[tokio::test]
+async fn faults_apply_at_once_on_a_manual_clock() {
+    assert_next_try_fails(|| {
+        let clock = Clock::new();
+        (Cluster::with_clock(3, &clock), Some(clock))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn faults_apply_at_once_in_real_time() {
+    assert_next_try_fails(|| (Cluster::new(3), None)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reconnect_applies_at_once() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let client = cluster.client();
+    client.lock("before").run(async |_| ()).await.unwrap();
+    cluster.cut_off(&client);
+    cluster.reconnect(&client);
+    assert!(client.lock("after").try_acquire().await.is_ok());
+}
