@@ -8,9 +8,9 @@ use tokio_postgres::{Error, Row};
 use super::errors::{self, fault};
 use super::inspect::INSPECT;
 use super::session::{LOCK_TIMEOUT, Session};
-use super::statements::{QUEUE_COUNT, Sql};
+use super::statements::{QUEUE_COUNT, Query, Sql};
 use crate::proto::record::{Record, is_leader_key};
-use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Reply};
+use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Op, Reply};
 
 static READ: Sql = Sql::new(
     "
@@ -91,70 +91,128 @@ static WRITE_RECORD: Sql = Sql::new(
     ],
 );
 
-impl Session {
-    /// Carries out one administrative operation.
-    ///
-    /// # Errors
-    /// The connection is unusable.
-    pub(super) async fn serve_admin(&self, admin_op: &AdminOp) -> Result<Reply, Fault> {
-        let (lasts, bytes): (Option<f64>, Vec<&[u8]>);
-        let record: String;
-        let queries = match admin_op {
+/// An operation with those arguments of its statements that need a conversion. A [`Query`] only borrows them.
+struct Request<'a> {
+    op: &'a AdminOp,
+    locks: Vec<&'a [u8]>,
+    lasts_millis: Option<f64>,
+    record: Option<String>,
+}
+
+impl<'a> Request<'a> {
+    fn new(op: &'a AdminOp) -> Self {
+        let (locks, lasts, record) = match op {
+            AdminOp::ReadAndNotify(key) => (vec![&key[..]], None, None),
+            AdminOp::WriteRecord(write) => {
+                (vec![&*write.lock], write.lasts, Some(write.record.encode()))
+            }
+            AdminOp::Label {
+                locks,
+                lasts,
+                leave,
+                ..
+            } => {
+                let keys = locks.iter().map(|(key, _)| &**key).collect();
+                (keys, leave.then_some(*lasts), None)
+            }
+            _ => (Vec::new(), None, None),
+        };
+        Request {
+            op,
+            locks,
+            lasts_millis: lasts.map(|lasts| lasts.as_millis() as f64),
+            record,
+        }
+    }
+
+    fn queries(&'a self, session: &'a Session) -> Vec<Query<'a>> {
+        let (record, lasts) = (&self.record, &self.lasts_millis);
+        match self.op {
             AdminOp::Read(keys) => vec![READ.with(&[keys])],
             AdminOp::ReadAndNotify(key) => {
-                bytes = vec![key];
-                vec![REQUEST_NOTIFICATION.with(&[key]), READ.with(&[&bytes])]
+                vec![REQUEST_NOTIFICATION.with(&[key]), READ.with(&[&self.locks])]
             }
             AdminOp::ReadRecord(key) => vec![READ_RECORD.with(&[key])],
             AdminOp::WriteRecord(write) => {
-                lasts = write.lasts.map(|lasts| lasts.as_millis() as f64);
-                (bytes, record) = (vec![&*write.lock], write.record.encode());
-                vec![WRITE_RECORD.with(&[&bytes[0], &write.owner, &write.key, &record, &lasts])]
+                vec![WRITE_RECORD.with(&[&self.locks[0], &write.owner, &write.key, record, lasts])]
             }
             AdminOp::List { start, from } => vec![LIST.with(&[start, from, &false])],
             AdminOp::ListMarks { start, from } => vec![LIST.with(&[start, from, &true])],
             AdminOp::DeleteRecord(key) => vec![DELETE_RECORD.with(&[key])],
             AdminOp::ForceRelease(key) => vec![FORCE_RELEASE.with(&[key])],
-            AdminOp::Label {
-                locks,
-                text,
-                lasts: duration,
-                leave,
-            } => {
-                lasts = leave.then_some(duration.as_millis() as f64);
-                bytes = locks.iter().map(|(key, _)| &**key).collect();
-                let locks = bytes.iter().zip(locks.iter());
+            AdminOp::Label { locks, text, .. } => {
+                let locks = self.locks.iter().zip(locks.iter());
                 locks
                     .map(|(key, (_, owner))| {
-                        if admin_op.is_report() {
+                        if self.op.is_report() {
                             DEFAULT_LABEL.with(&[key, owner, text])
                         } else {
-                            LABEL.with(&[key, owner, text, &lasts])
+                            LABEL.with(&[key, owner, text, lasts])
                         }
                     })
                     .collect()
             }
             AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
-            AdminOp::CountWaiters(key) => vec![QUEUE_COUNT.with(&[key, &self.places.client])],
+            AdminOp::CountWaiters(key) => vec![QUEUE_COUNT.with(&[key, &session.places.client])],
             AdminOp::Time | AdminOp::Settings(_) | AdminOp::Reports { .. } => Vec::new(),
-        };
-        let committed = self.run(&queries, LOCK_TIMEOUT).await?;
-        let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
-        let mut answer = results.and_then(|results| self.read(admin_op, &results, committed.time));
-        if let (AdminOp::Inspect(key), Ok(AdminReply::Server(server))) = (admin_op, &mut answer)
-            && server.fault.is_none()
-        {
-            server.fault = self.dry_run(key).await?;
         }
-        if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
-            self.notify(&[&key[..]]).await?;
+    }
+}
+
+impl Session {
+    /// Carries out the administrative operations of `batch`, and writes their replies. Returns the server's time, or
+    /// `None` if there are no such operations.
+    ///
+    /// They share one round trip, because the whole batch must end within `node_timeout`, and a single call may read
+    /// every permit of a semaphore.
+    ///
+    /// # Errors
+    /// The connection is unusable.
+    pub(super) async fn serve_admin(
+        &self,
+        batch: &[Op],
+        replies: &mut [Reply],
+    ) -> Result<Option<Duration>, Fault> {
+        let (requests, replies): (Vec<_>, Vec<_>) = batch
+            .iter()
+            .zip(replies)
+            .filter_map(|(op, reply)| match op {
+                Op::Admin(op) => Some((Request::new(op), reply)),
+                _ => None,
+            })
+            .unzip();
+        if requests.is_empty() {
+            return Ok(None);
         }
-        if let AdminOp::WriteRecord(write) = admin_op
-            && is_leader_key(&write.key)
-        {
-            self.notify(&[&write.key[..]]).await?;
+        let (mut queries, mut counts) = (Vec::new(), Vec::new());
+        for request in &requests {
+            let own = request.queries(self);
+            counts.push(own.len());
+            queries.extend(own);
         }
-        Ok(Reply::Admin(Box::new(answer)))
+        let mut committed = self.run(&queries, LOCK_TIMEOUT).await?;
+        let mut changed = Vec::new();
+        for ((request, count), reply) in requests.iter().zip(counts).zip(replies) {
+            // `drain` also removes the results after a failed one, which must not go to the next operation.
+            let results: Result<Vec<_>, _> = committed.results.drain(..count).collect();
+            let mut answer =
+                results.and_then(|results| self.read(request.op, &results, committed.time));
+            match (request.op, &mut answer) {
+                (AdminOp::Inspect(key), Ok(AdminReply::Server(server)))
+                    if server.fault.is_none() =>
+                {
+                    server.fault = self.dry_run(key).await?;
+                }
+                (AdminOp::ForceRelease(key), Ok(_)) => changed.push(&key[..]),
+                (AdminOp::WriteRecord(write), _) if is_leader_key(&write.key) => {
+                    changed.push(&write.key[..])
+                }
+                _ => {}
+            }
+            *reply = Reply::Admin(Box::new(answer));
+        }
+        self.notify(&changed).await?;
+        Ok(Some(committed.time))
     }
 
     /// Makes the reply from the rows of the operation's statements.

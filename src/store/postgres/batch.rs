@@ -188,7 +188,8 @@ impl Session {
                     extensions.push(place, key, owner, numbers);
                 }
                 Op::Release { key, owner, .. } => releases.push(place, key, owner, [0; 3]),
-                Op::Admin(admin_op) => replies[place] = self.serve_admin(admin_op).await?,
+                // These are served together below.
+                Op::Admin(_) => {}
                 // The client listens on its own channel when it first enters a queue.
                 Op::Subscribe { key } if is_inbox(key) && !self.is_pooled() => {}
                 Op::Subscribe { .. } => {
@@ -203,8 +204,11 @@ impl Session {
                 | Op::RecordFounders { .. } => {}
             }
         }
+        let admin_time = self.serve_admin(batch, &mut replies).await?;
         let mut time = None;
-        if !groups.iter().all(|group| group.places.is_empty()) || queued.is_empty() {
+        // Every batch needs one round trip, which reads the time and sends a pending `LISTEN`.
+        let has_other_trip = admin_time.is_some() || !queued.is_empty();
+        if groups.iter().any(|group| !group.places.is_empty()) || !has_other_trip {
             time = Some(
                 self.run_groups(&groups, &wanted, batch, &mut replies)
                     .await?,
@@ -225,6 +229,7 @@ impl Session {
                 replies[place] = reply;
             }
         }
+        let time = time.or(admin_time);
         Ok(BatchReply { time, replies })
     }
 

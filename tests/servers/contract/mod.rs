@@ -15,6 +15,7 @@ mod jobs;
 mod late_grants;
 mod outages;
 pub mod queues;
+mod round_trips;
 mod sets;
 pub mod tickets;
 
