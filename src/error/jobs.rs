@@ -9,18 +9,19 @@ pub enum JobError {
     /// The lock was not acquired, and the work never started.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// The lock was lost before the run was recorded. Another host may repeat the work.
-    #[error("the lock was lost before the run was recorded: {0}")]
+    /// The lock was lost before the run's done mark was confirmed. Another host may repeat the work.
+    #[error("the lock was lost before the run's done mark was confirmed: {0}")]
     Lost(Loss),
     /// The work never started, for one of three reasons. No quorum could read the done mark (the record of the job's
-    /// last run), or no quorum could store it for [`Job::mark_first`](crate::Job::mark_first), or the clocks of the
+    /// last run), or no quorum confirmed it for [`Job::mark_first`](crate::Job::mark_first), or the clocks of the
     /// nodes that answered disagree.
     #[error(
-        "the job was not started: its done mark could not be read or written, or the nodes' clocks disagree"
+        "the job was not started: its done mark could not be read or confirmed, or the nodes' clocks disagree"
     )]
     Unavailable,
-    /// The work succeeded, but no quorum stored the done mark. Another host may repeat the work.
-    #[error("the job succeeded, but its done mark was not stored, so it may run again")]
+    /// The work succeeded, but no quorum confirmed the done mark. Unless the mark was stored all the same, another
+    /// host may repeat the work.
+    #[error("the job succeeded, but its done mark is not confirmed, so it may run again")]
     Unrecorded,
 }
 

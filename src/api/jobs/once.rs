@@ -236,9 +236,9 @@ impl Job {
     /// # Errors
     /// - [`JobError::Acquire`]: the lock was not acquired. [`JobError::is_contended`] means that
     ///   the lock was still taken at the end of [`Lock::wait`], and the tick was not known to be done.
-    /// - [`JobError::Lost`]: the lock was lost before the run was recorded.
+    /// - [`JobError::Lost`]: the lock was lost before the mark was confirmed.
     /// - [`JobError::Unavailable`]: the mark could not be checked, and the work did not start.
-    /// - [`JobError::Unrecorded`]: the work succeeded, but no quorum stored the mark.
+    /// - [`JobError::Unrecorded`]: the work succeeded, but no quorum confirmed the mark.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and releases the lock, like a failure of the work.
@@ -514,7 +514,7 @@ impl JobRun {
     /// Records the run as successful. Call it before releasing `guard`; see [`Job::begin`].
     ///
     /// # Errors
-    /// [`JobError::Lost`] if the lock is lost, and [`JobError::Unrecorded`] if no quorum stores the
+    /// [`JobError::Lost`] if the lock is lost, and [`JobError::Unrecorded`] if no quorum confirms the
     /// mark within the client's `ttl`, or `max_ttl` if that is shorter. Another host may then repeat the run.
     ///
     /// # Cancel safety

@@ -70,8 +70,8 @@ impl RunLabel {
 /// Records the successful `run` of a scheduled job, if there is one, and then ends the hold. Returns the cause if the
 /// lock turns out to be lost.
 ///
-/// The job has ended under its lock. So if the lease runs out or the command must stop before the mark is stored, that
-/// is only reported.
+/// The job has ended under its lock. So if the lease runs out or the command must stop before the mark is confirmed,
+/// that is only reported.
 pub(super) async fn record_and_release(
     plan: &Plan<'_>,
     run: Option<Box<JobRun>>,
@@ -184,8 +184,8 @@ async fn released(
     None
 }
 
-/// Ends the hold after a loss or an unstored mark has been reported. The lease may still be valid, as when the job has
-/// ended within its grace, and then needs a release like any other.
+/// Ends the hold after a loss or an unconfirmed mark has been reported. The lease may still be valid, as when the job
+/// has ended within its grace, and then needs a release like any other.
 pub(super) async fn close(
     plan: &Plan<'_>,
     guard: Guard,

@@ -81,7 +81,7 @@ fn forbidden_release_is_not_waited_for() {
 
 /// The wait for the mark ends with the lease or with a signal. The job has run under its lock in both cases.
 #[test]
-fn unstored_mark_keeps_the_status() {
+fn unconfirmed_mark_keeps_the_status() {
     for (ttl, is_signalled) in [("5s", false), ("60s", true)] {
         let site = Site::start(1);
         let script = "trap '' TERM; touch up; until [ -e end ]; do sleep 0.05; done";
@@ -110,7 +110,10 @@ fn unstored_mark_keeps_the_status() {
         });
         assert!(has_ended, "{}", site.read("errors"));
         assert_eq!(run.finish().code(), 0, "{}", site.read("errors"));
-        assert!(site.read("errors").contains("may run again"));
+        assert!(
+            site.read("errors")
+                .contains("not confirmed, so it may run again")
+        );
     }
 }
 
