@@ -90,9 +90,11 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             warn!(node = %names[node], "the node's clock jumped forward by over a second: no vote for now");
         }
         LogEvent::Drift { node, at_least } => {
+            // Programs, such as `quorumlock run`, recognize this event by its numeric field.
+            let drift_ppm = (at_least * 1e6).round() as i64;
             let at_least = format!("{:+.2}%", at_least * 100.0);
             let remedy = "run `quorumlock check --drift` on this machine";
-            warn!(node = %names[node], %at_least, remedy, "clock drift uses over half of drift.factor");
+            warn!(node = %names[node], %at_least, drift_ppm, remedy, "clock drift uses over half of drift.factor");
         }
         LogEvent::AwaitingVotes { node, why, left } => {
             let left = format!("{left:.1?}");

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Once;
 
-use tracing::field::Field;
+use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -37,20 +37,38 @@ struct DriftWarning {
 
 impl<S: Subscriber> Layer<S> for DriftWarning {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (mut node, mut rate) = (String::new(), String::new());
-        event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
-            "node" => node = format!("{value:?}"),
-            // This field has a sign only in the warning of steady drift, where it is a percentage.
-            "at_least" => rate = format!("{value:?}"),
-            _ => {}
-        });
-        if let Some(rate) = rate.strip_prefix('+') {
+        let mut drift = Drift::default();
+        event.record(&mut drift);
+        if drift.ppm > 0 {
+            let (node, percent) = (drift.node, drift.ppm as f64 / 1e4);
             let text = format!(
-                "the clock of {node} runs at least {rate} faster than this machine's, which is over half of \
+                "the clock of {node} runs at least {percent:.2}% faster than this machine's, which is over half of \
                  drift.factor; drift beyond that factor can let a command outlive its lock, so run \
                  `quorumlock check --drift` here"
             );
             self.once.call_once(|| self.out.report("warning", text));
+        }
+    }
+}
+
+/// The fields of the library's warning of steady drift. In any other event, `ppm` stays zero.
+#[derive(Default)]
+struct Drift {
+    node: String,
+    /// The rate in parts per million, which is negative for a slow clock.
+    ppm: i64,
+}
+
+impl Visit for Drift {
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        if field.name() == "drift_ppm" {
+            self.ppm = value;
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if field.name() == "node" {
+            self.node = format!("{value:?}");
         }
     }
 }
