@@ -397,3 +397,13 @@ fn url_scheme_is_parsed_without_exposing_the_password() {
         assert!(!exported.contains("secret"), "{exported}");
     }
 }
+
+#[test]
+fn plain_keys_are_refused_where_they_cannot_work() {
+    let mut urls = vec!["redis+cluster://a,b,c"];
+    urls.extend(cfg!(feature = "postgres").then_some("postgres://a/app"));
+    for url in urls {
+        let error = Config::new([url]).plain_keys(true).validate().unwrap_err();
+        assert_eq!(error.setting(), "plain_keys", "{error}");
+    }
+}

@@ -1,5 +1,7 @@
 //! Tests of the public API, on in-memory nodes or without nodes. No test here needs a server.
 
+mod blocking;
+mod check;
 mod client_faults;
 mod config;
 #[cfg(all(
@@ -17,6 +19,7 @@ mod fail_open;
 mod fuzz;
 mod in_memory;
 mod injected_faults;
+mod inspect;
 mod jobs;
 mod long_ttls;
 mod ready;

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorumlock::{AcquireError, Client, Config, FaultKind, LockState};
+use quorumlock::{AcquireError, Client, FaultKind, LockState};
 use support::helpers::{MS, open, patient};
 use support::{Cluster, spawn_tied};
 
@@ -128,16 +128,6 @@ async fn acl_error_explains_plain_key_rules() {
     allow(&["~job", "&job"]);
     let guard = plain(&nodes).lock("job").acquire().await.unwrap();
     guard.release().await.unwrap();
-}
-
-#[test]
-fn plain_keys_are_refused_where_they_cannot_work() {
-    let mut urls = vec!["redis+cluster://a,b,c"];
-    urls.extend(cfg!(feature = "postgres").then_some("postgres://a/app"));
-    for url in urls {
-        let error = Config::new([url]).plain_keys(true).validate().unwrap_err();
-        assert_eq!(error.setting(), "plain_keys", "{error}");
-    }
 }
 
 /// Starts another library's program, and returns the process and its first line. The program tries the lock `nightly`

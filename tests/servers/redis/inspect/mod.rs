@@ -1,10 +1,8 @@
-//! Tests of `Client::status`, `Client::list` and `Client::force_release`, on real servers and in-memory nodes.
+//! Tests of `Client::status`, `Client::list` and `Client::force_release`, on real servers.
 
 mod force;
 #[cfg(feature = "serde")]
 mod json;
 mod label;
 mod list;
-#[cfg(feature = "test-util")]
-mod memory;
 mod status;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorumlock::{Client, Config, FaultKind, KeyState, LockState, NodeKey, OwnerId, RestartGuard};
+use quorumlock::{FaultKind, KeyState, LockState, NodeKey, OwnerId, RestartGuard};
 
 use support::helpers::*;
 use support::*;
@@ -163,46 +163,4 @@ async fn status_is_split_when_no_owner_has_a_quorum() {
     for node in 3..5 {
         assert_eq!(status.nodes[node].state, KeyState::Foreign, "{status}");
     }
-}
-
-#[tokio::test]
-async fn fingerprint_depends_on_nodes_but_not_their_order() {
-    let of = async |urls: &[&str]| {
-        let config = Config::new(urls.iter().copied()).node_timeout(60 * MS);
-        let status = open(config).status("job").await.expect("a name");
-        status.fingerprint.to_owned()
-    };
-    let one = of(&["redis://127.0.0.1:1", "redis://u:secret@127.0.0.1:2"]).await;
-    let turned = of(&["redis://127.0.0.1:2", "redis://127.0.0.1:1"]).await;
-    let other = of(&["redis://127.0.0.1:1", "redis://127.0.0.1:3"]).await;
-    assert_eq!((one.len(), &one), (8, &turned));
-    assert_ne!(one, other);
-    // The expected value is the start of the output of `printf '127.0.0.1:1\n127.0.0.1:2\n' | sha1sum`.
-    assert_eq!(one, FINGERPRINT);
-}
-
-const FINGERPRINT: &str = "196c367d";
-
-#[tokio::test]
-async fn invalid_lock_name_is_an_error() {
-    let client = Client::open(["redis://127.0.0.1:1"]).expect("a client");
-    assert!(client.status("").await.is_err());
-    assert!(client.status([b'x'; 70_000]).await.is_err());
-    assert!(client.force_release("").await.is_err());
-}
-
-#[cfg(feature = "etcd")]
-#[tokio::test]
-async fn fingerprint_ignores_the_order_of_a_clusters_members() {
-    let of = async |urls: [&str; 2]| {
-        let config = Config::new(urls).node_timeout(60 * MS);
-        open(config)
-            .status("job")
-            .await
-            .expect("a name")
-            .fingerprint
-    };
-    let one = of(["etcd://127.0.0.1:1", "etcd://127.0.0.1:2"]).await;
-    let turned = of(["etcd://127.0.0.1:2", "etcd://127.0.0.1:1"]).await;
-    assert_eq!((&*one, one == turned), (FINGERPRINT, true));
 }

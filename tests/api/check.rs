@@ -115,8 +115,7 @@ fn report_json_matches_snapshot() {
     cluster.node(1).kill();
     let report = block_on(cluster.client().check());
     let report = serde_json::to_string_pretty(&report).expect("JSON");
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/servers/redis/check/report.json");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/check_report.json");
     if std::env::var_os("QUORUMLOCK_BLESS").is_some() {
         std::fs::write(&path, report.clone() + "\n").expect("the form is written");
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::executor::block_on;
 use quorumlock::testing::Cluster;
-use quorumlock::{Client, FaultKind, KeyState, LockState, Loss, Status};
+use quorumlock::{Client, Config, FaultKind, KeyState, LockState, Loss, Status};
 
 fn status(client: &Client) -> Status {
     block_on(client.status("job")).expect("a name")
@@ -66,4 +66,39 @@ fn forced_release_is_noticed_and_tokens_grow() {
     let next = block_on(operator.lock("job").acquire()).expect("free");
     assert!(next.fencing_token() > guard.fencing_token());
     assert_ne!(status(&operator).state.owner(), before);
+}
+
+#[test]
+fn invalid_lock_name_is_an_error() {
+    let client = Client::in_memory(1);
+    assert!(block_on(client.status("")).is_err());
+    assert!(block_on(client.status([b'x'; 70_000])).is_err());
+    assert!(block_on(client.force_release("")).is_err());
+}
+
+/// The start of the output of `printf '127.0.0.1:1\n127.0.0.1:2\n' | sha1sum`.
+const FINGERPRINT: &str = "196c367d";
+
+fn fingerprint(urls: [&str; 2]) -> String {
+    let client = Client::with_config(Config::new(urls)).expect("settings");
+    // A closed client connects to no node.
+    block_on(client.close()).expect("nothing to release");
+    status(&client).fingerprint
+}
+
+#[test]
+fn fingerprint_depends_on_nodes_but_not_their_order() {
+    let one = fingerprint(["redis://127.0.0.1:1", "redis://u:secret@127.0.0.1:2"]);
+    let turned = fingerprint(["redis://127.0.0.1:2", "redis://127.0.0.1:1"]);
+    let other = fingerprint(["redis://127.0.0.1:1", "redis://127.0.0.1:3"]);
+    assert_eq!([one, turned], [FINGERPRINT; 2]);
+    assert_ne!(other, FINGERPRINT);
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn fingerprint_ignores_the_order_of_a_clusters_members() {
+    let one = fingerprint(["etcd://127.0.0.1:1", "etcd://127.0.0.1:2"]);
+    let turned = fingerprint(["etcd://127.0.0.1:2", "etcd://127.0.0.1:1"]);
+    assert_eq!([one, turned], [FINGERPRINT; 2]);
 }
