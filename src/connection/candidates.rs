@@ -214,7 +214,12 @@ impl Connection {
 
     /// A failed candidate proves nothing about the connection. Otherwise a server at its connection limit, or a name
     /// server that is down, would cost holders their locks.
-    pub(super) fn on_candidate_failed(&mut self, candidate: &Candidate, why: Fault, now: Instant) {
+    pub(super) fn on_candidate_failed(
+        &mut self,
+        candidate: &Candidate,
+        mut why: Fault,
+        now: Instant,
+    ) {
         if let Channel::Redis(redis) = &candidate.channel
             && why.kind() == FaultKind::ReadOnly
             && redis.run_id().is_some_and(|id| self.run_id() == Some(id))
@@ -233,6 +238,7 @@ impl Connection {
         } else if candidate.purpose != Purpose::Connect
             && !mem::replace(&mut self.probes_fail, true)
         {
+            why.drop_tls_guess();
             self.notices.push_back(Notice::ProbesFail(why));
             if !candidate.step.is_accepted() {
                 self.with_probes(|probes, draw| probes.alert(draw, now));

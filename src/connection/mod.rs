@@ -116,6 +116,8 @@ pub(crate) struct Connection {
     takes_locks: bool,
     /// Whether this client has seen a marker on any server of the node. A missing marker is then a loss of data.
     has_seen_marker: bool,
+    /// Whether a handshake has ever succeeded, which shows that the URL is right about TLS.
+    has_answered: bool,
     /// Whether the log has been told that probes fail.
     probes_fail: bool,
     /// Whether the latest connection does without `HELLO`.
@@ -205,6 +207,7 @@ impl Connection {
             abandoned: None,
             takes_locks: false,
             has_seen_marker: false,
+            has_answered: false,
             probes_fail: false,
             is_fallback: false,
             notices: VecDeque::new(),
@@ -242,6 +245,9 @@ impl Connection {
                 self.event_source.clone_from(primary);
             } else if self.event_source.is_some() {
                 event.visit_faults(|fault| fault.attribute(self.event_source.as_ref()));
+            }
+            if self.has_answered {
+                event.visit_faults(Fault::drop_tls_guess);
             }
             return Some(event);
         }

@@ -71,6 +71,7 @@ impl Connection {
 
     /// Handles the server's identity, which is read in the handshake, and again when its data has changed.
     pub(super) fn on_identity(&mut self, identity: NodeIdentity, now: Instant) {
+        self.has_answered = true;
         self.has_seen_marker |= !identity.is_provisional;
         if let Some(witnesses) = self.witnesses.as_mut().filter(|_| !identity.is_provisional) {
             witnesses.on_identity(&identity.marker, now);

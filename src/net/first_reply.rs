@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::socket::OverTcp;
+use crate::proto::Fault;
 
 /// Looks at the result of the first read, and may replace it with an error.
 type Explain = Box<dyn FnOnce(Result<&[u8], &io::Error>) -> Option<io::Error> + Send>;
@@ -35,13 +36,17 @@ impl<S: AsyncWrite + Unpin> FirstReply<S> {
     /// Wraps a stream without TLS. If the server behaves like a TLS port, the error suggests `tls_scheme`.
     pub(crate) fn plain(stream: S, tls_scheme: &'static str) -> Self {
         FirstReply::new(stream, move |reply| {
-            let observed = match reply {
-                Ok(bytes) if bytes.starts_with(&TLS_ALERT) => "the server answers in TLS:",
+            let text = match reply {
+                Ok(bytes) if bytes.starts_with(&TLS_ALERT) => {
+                    format!("the server answers in TLS: write {tls_scheme}://")
+                }
                 Ok([_, ..]) => return None,
                 Err(error) if error.kind() != io::ErrorKind::ConnectionReset => return None,
-                _ => "the server closed the connection without a reply; if its port needs TLS,",
+                _ => Fault::tls_guess(
+                    "the server closed the connection without a reply",
+                    &format!("needs TLS, write {tls_scheme}://"),
+                ),
             };
-            let text = format!("{observed} write {tls_scheme}://");
             Some(io::Error::new(io::ErrorKind::ConnectionAborted, text))
         })
     }

@@ -26,18 +26,16 @@ impl DialStep {
             DialStep::Credentials => (FaultKind::Timeout, "no credentials"),
             DialStep::Lookup => return Fault::slow_lookup(),
             DialStep::Connect => (FaultKind::Timeout, "no connection"),
-            // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
-            DialStep::Tls => (
-                FaultKind::Tls,
-                "not a TLS port? Then write redis://. No handshake",
-            ),
+            DialStep::Tls => (FaultKind::Tls, "no answer to the handshake"),
             DialStep::Login => (FaultKind::Timeout, "connected, but no answer"),
         };
-        let fault = Fault::new(kind, format!("{what} within {} ms", limit.as_millis()));
+        let observed = format!("{what} within {} ms", limit.as_millis());
         if self == DialStep::Tls {
-            fault.caused_by(Cause::NoHandshake)
+            // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
+            let detail = Fault::tls_guess(&observed, "has no TLS, write redis://");
+            Fault::new(kind, detail).caused_by(Cause::NoHandshake)
         } else {
-            fault
+            Fault::new(kind, observed)
         }
     }
 }

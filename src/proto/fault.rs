@@ -200,7 +200,27 @@ pub struct Fault {
     after_idle: bool,
 }
 
+/// Begins a guess about TLS in a fault's detail. The guess is marked in the text instead of by a [`Cause`], because
+/// only the text of a socket's error passes through the HTTP/2 library, or into a summary of several witnesses.
+const TLS_GUESS: &str = "; if its port ";
+
 impl Fault {
+    /// A detail that adds to `observed` the guess that the URL is wrong about TLS. `guess` continues the words "if its
+    /// port", and must contain no parenthesis.
+    pub(crate) fn tls_guess(observed: &str, guess: &str) -> String {
+        [observed, TLS_GUESS, guess].concat()
+    }
+
+    /// Removes each [`Fault::tls_guess`] from the detail, because the URL is known to be right.
+    pub(crate) fn drop_tls_guess(&mut self) {
+        while let Some((observed, guess)) =
+            self.detail().and_then(|text| text.split_once(TLS_GUESS))
+        {
+            let rest = guess.trim_start_matches(|letter| letter != ')');
+            self.detail = Some(Arc::new([observed, rest].concat()));
+        }
+    }
+
     pub(crate) fn new(kind: FaultKind, detail: impl Into<String>) -> Self {
         let detail: String = detail.into();
         // A server's message may be of any length, and its beginning is enough to diagnose the fault.
@@ -258,7 +278,7 @@ impl Fault {
             self.server = Some(Arc::clone(primary));
             if self.known_cause() == Some(&Cause::NoHandshake) {
                 // The usual detail suggests another scheme, but the witnesses have answered in TLS.
-                self.detail = Some(Arc::new("no answer to the handshake".to_owned()));
+                self.drop_tls_guess();
             }
         }
     }
@@ -356,6 +376,14 @@ impl std::error::Error for Fault {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_guesses_are_dropped_from_quoted_faults() {
+        let detail = Fault::tls_guess("closed", "needs TLS, write rediss://");
+        let mut fault = Fault::new(FaultKind::NotServing, format!("a ({detail}), b: {detail}"));
+        fault.drop_tls_guess();
+        assert_eq!(fault.detail(), Some("a (closed), b: closed"));
+    }
 
     #[test]
     fn error_message_does_not_repeat_the_error_kind_in_its_detail() {

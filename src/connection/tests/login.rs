@@ -189,3 +189,19 @@ fn connection_attempt_times_out() {
     bench.hang_up();
     assert_eq!(bench.events(), []);
 }
+
+/// The port of a stopped container hangs up without a reply, just as a TLS port does.
+#[test]
+fn tls_is_suggested_only_until_the_node_has_answered() {
+    let guess = Fault::tls_guess("closed", "needs TLS, write rediss://");
+    for (mut bench, expected) in [(Bench::new(0), &*guess), (Bench::ready(), "closed")] {
+        bench.transport();
+        let why = Fault::new(FaultKind::ConnectionLost, &guess);
+        bench.node.disconnected(bench.socket, why, bench.now);
+        let why = bench.events().into_iter().find_map(|event| match event {
+            Event::Down(why) | Event::Disconnected(why) => Some(why),
+            _ => None,
+        });
+        assert_eq!(why.unwrap().detail(), Some(expected));
+    }
+}

@@ -268,3 +268,13 @@ fn refused_probe_is_repeated_soon() {
     bench.wait(4 * SECOND);
     assert!(bench.dials_beside());
 }
+
+#[test]
+fn failed_probe_does_not_suggest_tls() {
+    let mut bench = holder("");
+    accept(&mut bench);
+    let why = Fault::new(FaultKind::Tls, Fault::tls_guess("silent", "has no TLS"));
+    bench.node.disconnected(bench.socket, why, bench.now);
+    let logged = Notice::ProbesFail(Fault::new(FaultKind::Tls, "silent"));
+    assert_eq!(notices(&mut bench), [logged]);
+}

@@ -103,7 +103,9 @@ fn alert_remedy(alert: Alert, dialect: Dialect, has_identity: bool) -> String {
 /// Explains a connection that was closed during the handshake. Many servers without TLS react to a handshake that way.
 /// So does a proxy whose server is away, so this is a lost connection and not a fault of TLS.
 pub(super) fn interrupted(error: &io::Error) -> Option<io::Error> {
-    let text = "the server closed the connection during the handshake; if this port has no TLS, name one that \
-                has, or use a URL without TLS";
+    let text = Fault::tls_guess(
+        "the server closed the connection during the handshake",
+        "has no TLS, name one that has, or use a URL without TLS",
+    );
     (error.kind() == io::ErrorKind::UnexpectedEof).then(|| io::Error::new(error.kind(), text))
 }

@@ -330,8 +330,9 @@ impl Session {
 /// Adds the usual causes to the fault for a connection that the server closed at once. The server itself gives no
 /// reason.
 fn explain_refusal(fault: Fault) -> Fault {
-    let detail = "the server closed it at once: this host has reached maxClientCnxns, or the \
-                  server has no quorum, or its port needs TLS (zookeepers://)";
+    let observed = "the server closed it at once: this host has reached maxClientCnxns, or the \
+                    server has no quorum";
+    let detail = Fault::tls_guess(observed, "needs TLS, write zookeepers://");
     match fault.kind() {
         FaultKind::ConnectionLost => Fault::new(FaultKind::ConnectionLost, detail),
         _ => fault,
@@ -473,7 +474,10 @@ async fn write(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(
 async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, Fault> {
     let length = input.read_u32().await.map_err(socket_fault)? as usize;
     if length > MAX_REPLY_BYTES {
-        let detail = "not a ZooKeeper server, or one that needs TLS (zookeepers://)";
+        let detail = Fault::tls_guess(
+            "not a ZooKeeper server's reply",
+            "needs TLS, write zookeepers://",
+        );
         return Err(Fault::new(FaultKind::Protocol, detail));
     }
     let mut frame = vec![0; length];

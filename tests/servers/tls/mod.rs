@@ -35,7 +35,7 @@ fn connect_with(config: Config) -> Result<(), String> {
             Ok(_) => return Ok(()),
             Err(error)
                 if kind(&error) == Some(FaultKind::Tls)
-                    && !error.to_string().contains("No handshake") =>
+                    && !error.to_string().contains("no answer to the handshake") =>
             {
                 return Err(error.to_string());
             }
