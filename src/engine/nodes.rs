@@ -17,7 +17,9 @@ use super::log_event::LogEvent;
 use super::outbox::Outbox;
 use super::spec::EngineConfig;
 use crate::clock::Instant;
-use crate::proto::{AdminReply, Fault, FaultKind, NodeIdentity, Op, PendingVote, Reply, Source};
+use crate::proto::{
+    AdminReply, Fault, FaultKind, NodeIdentity, Op, PendingVote, Reason, Reply, Source,
+};
 use crate::quorum::{NoVote, NodeSet, Quorum, Roster, Standing};
 
 mod clock_rates;
@@ -143,13 +145,15 @@ impl Nodes {
             outages: OutageLog::default(),
             reported_state: "",
         };
+        let ttl = config.ttl.min(config.max_ttl);
         Nodes {
             names: Arc::clone(&config.names),
             quorum,
             node_timeout: config.node_timeout,
             restart_delay: config.restart_delay,
             nodes: (0..quorum.nodes()).map(node).collect(),
-            roster: Roster::new(quorum, config.guard, config.restart_delay),
+            roster: Roster::new(quorum, config.guard, config.restart_delay)
+                .with_usual_lease(ttl.saturating_add(config.drift.allowance(ttl))),
             last_voters: NodeSet::EMPTY,
             stalled: NodeSet::EMPTY,
             clocks: Clocks::new(config, quorum),
@@ -375,6 +379,14 @@ impl Nodes {
         let cause = self.roster.why_young(node, now)?;
         let why = match cause {
             NoVote::MayHaveMissed(reason) => reason.text().to_owned(),
+            NoVote::UntrustedAof => format!(
+                "{}; restart_guard = \"trust-aof\" would rely on its append-only file",
+                Reason::Restarted.text()
+            ),
+            NoVote::NewMajority => {
+                "a majority looks new and the other nodes are down, so it waits for late nodes and for at least one ttl"
+                    .to_owned()
+            }
             NoVote::Strict => "the set looks new, and restart_guard is \"strict\"".to_owned(),
             NoVote::Unconfirmed { answered, needed } => format!(
                 "the set looks new, and {needed} of its {nodes} nodes must answer once to confirm \
@@ -422,6 +434,8 @@ impl Nodes {
         if let ConnectionState::Connecting(_) | ConnectionState::Down(_) = link {
             self.roster.forget_provisional(node, now);
         }
+        let is_down = matches!(&link, ConnectionState::Down(why) if why.shows_no_server());
+        self.roster.set_down(node, is_down, now);
         // A connected node returns to this state when a client that has only inspected locks is about to take its first
         // one, and must first write the node's restart marker. As at start-up, the first round waits briefly for all
         // nodes to become ready.

@@ -101,15 +101,33 @@ impl<'a> Failures<'a> {
         else {
             return repair.map_or(Ok(()), |repair| write!(f, "; {repair}"));
         };
-        let is_sooner =
-            broken().count() >= self.missing() || matches!(why, NoVote::Unconfirmed { .. });
+        let is_sooner = broken().count() >= self.missing()
+            || matches!(why, NoVote::Unconfirmed { .. } | NoVote::NewMajority);
+        let setting = self.setting();
         match (repair.filter(|_| is_sooner), why) {
-            (Some(repair), _) => write!(f, "; wait, or {repair}"),
+            (Some(repair), _) => {
+                write!(f, "; wait, or {repair}")?;
+                setting.map_or(Ok(()), |setting| write!(f, " ({setting})"))
+            }
             (None, NoVote::MayHaveMissed(Reason::ClockSet)) => {
                 f.write_str("; wait, and run `quorumlock check --drift`")
             }
-            (None, _) => f.write_str("; wait for any forgotten locks to expire (restart_guard)"),
+            (None, _) => {
+                let setting = setting.unwrap_or("restart_guard");
+                write!(f, "; wait for any forgotten locks to expire ({setting})")
+            }
         }
+    }
+
+    /// Advice on the value of `restart_guard` with which there would be a quorum now, if one suits the cause.
+    fn setting(&self) -> Option<&'static str> {
+        let causes = || self.faults().filter_map(pending_vote).map(|(why, _)| why);
+        if causes().filter(|why| *why == NoVote::UntrustedAof).count() >= self.missing() {
+            return Some("or rely on the append-only files: restart_guard = \"trust-aof\"");
+        }
+        causes()
+            .any(is_new_or_flushed)
+            .then_some("in tests, set restart_guard = \"off\"")
     }
 }
 
@@ -135,6 +153,18 @@ fn pending_vote(fault: &Fault) -> Option<(NoVote, Duration)> {
     }
 }
 
+/// Whether a node waits because it was found empty, as the servers of a test suite are. A user of `"strict"` has asked
+/// for the wait of new nodes.
+fn is_new_or_flushed(why: NoVote) -> bool {
+    use Reason::{Emptied, LostData, NoData};
+    matches!(
+        why,
+        NoVote::NewMajority
+            | NoVote::Unconfirmed { .. }
+            | NoVote::MayHaveMissed(NoData | Emptied | LostData)
+    )
+}
+
 /// Whether one fault can stand for the other. Details often differ only in a duration or an address, so they matter
 /// only where the kind says nothing.
 fn are_alike(one: &Fault, other: &Fault) -> bool {
@@ -149,6 +179,8 @@ fn are_alike(one: &Fault, other: &Fault) -> bool {
 /// What happened to nodes without a vote. The past tense fits one node as well as several.
 fn predicate(why: NoVote) -> String {
     let text = match why {
+        NoVote::NewMajority => "started empty",
+        NoVote::UntrustedAof => "restarted",
         NoVote::Strict => "started empty, and restart_guard is \"strict\"",
         NoVote::Unconfirmed { needed, .. } => {
             return format!("started empty (a new set needs {needed})");

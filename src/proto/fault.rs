@@ -334,6 +334,13 @@ impl Fault {
         matches!(self.kind, FaultKind::ConnectionLost | FaultKind::Timeout)
     }
 
+    /// Whether a failed attempt to connect suggests that no server runs at the address. A stopped container loses its
+    /// name, and a proxy in front of it hangs up. A silent server may still be serving other clients.
+    pub(crate) fn shows_no_server(&self) -> bool {
+        use FaultKind::{ConnectionLost, ConnectionRefused, Unresolved};
+        matches!(self.kind, ConnectionRefused | ConnectionLost | Unresolved)
+    }
+
     /// The message of the server or the operating system, if there is one. It never contains a secret.
     #[must_use]
     pub fn detail(&self) -> Option<&str> {

@@ -8,8 +8,12 @@
 //! tell that the set is new. That client writes a founding record, which lists each node's marker (the key that
 //! identifies the node's current data). Later clients let the listed nodes, the founders, vote at once (P27).
 //!
+//! A *new majority* is a majority that looks new while all other nodes are down. It votes after a wait that is shorter
+//! than `restart_delay`, and gets no record.
+//!
 //! ```text
 //!  read(node, reading) ─┐                       ┌─► counted(now): the set with a vote
+//!  set_down(node) ──────┤                       │
 //!  suspend(node) ───────┴─► one entry a node ───┴─► standing(node, now): why not
 //! ```
 
@@ -60,6 +64,8 @@ pub(crate) struct NodeIdentity {
     pub(crate) since: Duration,
     /// The time that has passed since `since`. It is never more than the true age of the data.
     pub(crate) data_age: Duration,
+    /// A lower bound on the age of the process, if the process is known to have discarded no data since it started.
+    pub(crate) lossless_uptime: Option<Duration>,
     /// How long ago the set of nodes was first used, according to this node's data.
     pub(crate) founded: Duration,
     /// The text of the node's marker, a key that records since when the node has had its data. It is empty for a store
@@ -108,6 +114,10 @@ pub(crate) enum NoVote {
     /// The node and its set look new, but too few nodes have answered. The silent nodes might still store a lease, which
     /// would show that the set is not new.
     Unconfirmed { answered: usize, needed: usize },
+    /// The node belongs to a new majority, and the short wait for that is running.
+    NewMajority,
+    /// The node has restarted with its append-only file, and would have a vote with `restart_guard = "trust-aof"`.
+    UntrustedAof,
     /// The node may have lost data.
     MayHaveMissed(Reason),
 }
@@ -142,12 +152,19 @@ struct Entry {
     used_at: Instant,
     /// Whether the wait is dated by a restart with the node's own data, instead of by its marker.
     is_reloaded: bool,
+    /// Whether the node has restarted with an append-only file whose data had a vote.
+    has_usable_aof: bool,
     /// The time by which every lease that the node may have forgotten has ended.
     safe_from: Instant,
     /// The end of the node's wait after a jump of its clock. Unlike `safe_from`, that wait can be called off.
     jump_wait_until: Instant,
     /// Since when the node has had a vote despite `safe_from`, because it belongs to a new set.
     new_from: Option<Instant>,
+    is_in_new_majority: bool,
+    /// When the node's vote begins if it is in a new majority.
+    short_wait_until: Instant,
+    /// Whether that wait counts from the start of the process, instead of from the marker.
+    has_lossless_uptime: bool,
     /// `restart_delay` after the set was founded, according to this node's data.
     new_until: Instant,
     /// This client has seen the node's data lost or replaced, or has seen a restart that it does not trust.
@@ -192,8 +209,10 @@ impl Entry {
     }
 
     fn counts_from(&self) -> Instant {
-        self.new_from
-            .map_or(self.safe_from, |new| new.min(self.safe_from))
+        let in_majority = self.is_in_new_majority.then_some(self.short_wait_until);
+        let earlier = self.new_from.into_iter().chain(in_majority);
+        earlier
+            .fold(self.safe_from, Instant::min)
             .max(self.jump_wait_until)
     }
 }
@@ -213,7 +232,11 @@ pub(crate) struct Roster {
     quorum: Quorum,
     mode: RestartGuard,
     delay: Duration,
+    /// How long the servers of a new majority must have run.
+    short_wait: Duration,
     entries: Vec<Option<Entry>>,
+    /// The nodes without an entry at whose addresses the last attempt to connect found no server.
+    down: NodeSet,
     counted: NodeSet,
     /// When `counted` changes by the passing of time.
     next_change: Instant,
@@ -227,11 +250,20 @@ impl Roster {
             quorum,
             mode,
             delay,
+            short_wait: delay,
             entries: vec![None; quorum.nodes()],
+            down: NodeSet::EMPTY,
             counted: NodeSet::EMPTY,
             next_change: Instant::FAR,
             unrecorded: false,
         }
+    }
+
+    /// Shortens the wait of a new majority so that it covers only `lease`, the client's TTL with its drift allowance,
+    /// and the time that the other nodes of a new set may take to start.
+    pub(crate) fn with_usual_lease(mut self, lease: Duration) -> Self {
+        self.short_wait = lease.max(self.founding_window());
+        self
     }
 
     /// Records the `reading` of a new connection to `node`. Returns whether its process or its data has changed.
@@ -246,6 +278,7 @@ impl Roster {
             *slot = Some(entry);
         }
         if first_meeting {
+            self.down.remove(node);
             self.withdraw_disproved_votes(node, now);
         }
         if self.mode.accepts_evidence() {
@@ -253,7 +286,7 @@ impl Roster {
             self.accept_new_set(now);
             self.accept_unused_set(now);
         }
-        self.recount(now);
+        self.review_new_majority(now);
         changed
     }
 
@@ -283,6 +316,8 @@ impl Roster {
             !changed || is_same_data && (is_trusted || is_only_marked)
         });
         let has_lost_data = known.is_some() && kept.is_none();
+        let lossless = reading.lossless_uptime.unwrap_or_default().max(age);
+        let short_wait_until = now.after(self.short_wait.saturating_sub(lossless));
         let age = known.map_or(age, |old| {
             old.credible_age(age, is_same_process(old), self.delay, now)
         });
@@ -291,6 +326,9 @@ impl Roster {
             safe_from: kept.map_or(young_until, |entry| entry.safe_from),
             jump_wait_until: known.map(|entry| entry.jump_wait_until).unwrap_or_default(),
             new_from: kept.and_then(|entry| entry.new_from),
+            is_in_new_majority: false,
+            short_wait_until: kept.map_or(short_wait_until, |entry| entry.short_wait_until),
+            has_lossless_uptime: reading.lossless_uptime.is_some(),
             new_until: now.after(self.delay.saturating_sub(reading.founded)),
             changed: has_lost_data || known.is_some_and(|entry| entry.changed),
             whole: reading.data_age >= reading.founded,
@@ -302,6 +340,8 @@ impl Roster {
             },
             is_provisional: reading.is_provisional,
             is_reloaded: reload.is_some(),
+            has_usable_aof: reload.is_some_and(|reload| reload.from_aof)
+                && (reading.founded >= self.delay || reading.listed_as.is_some()),
             unmarked: (reading.first_sight != FirstSight::Marked)
                 .then_some((reading.first_sight, now)),
             founded_at: reading.founded_at(),
@@ -315,6 +355,19 @@ impl Roster {
                 .filter(|_| is_trusted)
                 .unwrap_or(reading.marker),
             founders: reading.founders,
+        }
+    }
+
+    /// Records whether `node` is down, as opposed to silent or being dialled. That matters only until its first reply.
+    pub(crate) fn set_down(&mut self, node: usize, is_down: bool, now: Instant) {
+        let before = self.down;
+        if is_down && self.standing(node, now) == Standing::Unread {
+            self.down.insert(node);
+        } else {
+            self.down.remove(node);
+        }
+        if self.down != before {
+            self.review_new_majority(now);
         }
     }
 
@@ -340,7 +393,7 @@ impl Roster {
             it.take_if(|entry| entry.is_provisional && !entry.changed)
                 .is_some()
         }) {
-            self.recount(now);
+            self.review_new_majority(now);
         }
     }
 
@@ -350,9 +403,9 @@ impl Roster {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.safe_from = entry.safe_from.max(now.after(self.delay));
             (entry.new_from, entry.changed, entry.reason) = (None, true, Reason::LostData);
-            entry.is_reloaded = false;
+            (entry.is_reloaded, entry.has_usable_aof) = (false, false);
         }
-        self.recount(now);
+        self.review_new_majority(now);
     }
 
     /// Takes away the vote of `node` for `restart_delay`, because its clock has jumped (P5).
@@ -425,11 +478,25 @@ impl Roster {
         Some(self.entries.get(node)?.as_ref()?.counts_from())
     }
 
+    /// The whole length of the wait of `node`, which is [`Standing::Young`].
+    pub(crate) fn wait_of(&self, node: usize, now: Instant) -> Duration {
+        match self.why_young(node, now) {
+            Some(NoVote::NewMajority) => self.short_wait,
+            _ => self.delay,
+        }
+    }
+
     /// Why `node` is [`Standing::Young`].
     pub(crate) fn why_young(&self, node: usize, now: Instant) -> Option<NoVote> {
         let entry = self.entries.get(node)?.as_ref()?;
         if now < entry.jump_wait_until && entry.jump_wait_until == entry.counts_from() {
             return Some(NoVote::MayHaveMissed(Reason::ClockSet));
+        }
+        if entry.is_in_new_majority {
+            return Some(NoVote::NewMajority);
+        }
+        if entry.has_usable_aof && self.mode == RestartGuard::Auto {
+            return Some(NoVote::UntrustedAof);
         }
         if !self.looks_new(now) || !self.may_be_founder(entry, now) {
             return Some(NoVote::MayHaveMissed(entry.reason));
@@ -443,9 +510,15 @@ impl Roster {
         })
     }
 
-    /// Whether the `restart_delay` of `node` starts only when a client writes its marker.
+    /// Whether the wait of `node` has yet to begin. A wait usually counts from the node's marker, and a client that only
+    /// inspects locks writes none. A wait that counts from the start of the server's process runs without a marker.
     pub(crate) fn awaits_marker(&self, node: usize) -> bool {
-        matches!(self.entries.get(node), Some(Some(entry)) if entry.is_provisional && !entry.is_reloaded)
+        let Some(Some(entry)) = self.entries.get(node) else {
+            return false;
+        };
+        let counts_from_start =
+            entry.is_reloaded || entry.is_in_new_majority && entry.has_lossless_uptime;
+        entry.is_provisional && !counts_from_start
     }
 
     /// Whether this client has accepted the set as new, and has not acted on that yet.
@@ -553,6 +626,28 @@ impl Roster {
         }
     }
 
+    /// Decides which nodes are in a new majority, and counts the votes again.
+    ///
+    /// Such nodes do not vote at once, because every staggered start or restart of a set passes through this state.
+    /// During the wait the other nodes arrive, running clients report the loss, and leases of the usual length end. A
+    /// founding record would shut out the nodes that are merely late, so none is written.
+    fn review_new_majority(&mut self, now: Instant) {
+        // A reading may be dated after `now`. At the earlier time, an old node would look new and lose its vote.
+        let readings = self.known().map(|entry| entry.read_at);
+        let now = readings.fold(now, Instant::max);
+        let is_new = self.mode.accepts_evidence()
+            && self.select(|_| true).or(self.down) == self.quorum.all()
+            && self.looks_new(now);
+        let members = self.select(|entry| is_new && self.may_be_founder(entry, now));
+        let is_majority = self.quorum.reached_by(members);
+        for (node, entry) in self.entries.iter_mut().enumerate() {
+            if let Some(entry) = entry {
+                entry.is_in_new_majority = is_majority && members.contains(node);
+            }
+        }
+        self.recount(now);
+    }
+
     fn accept(&mut self, nodes: NodeSet, now: Instant) {
         for node in nodes.iter() {
             if let Some(entry) = &mut self.entries[node] {
@@ -617,7 +712,11 @@ impl Roster {
 
     /// The latest founding time of a node that belongs to the same new set as a node founded at `first`.
     fn founding(&self, first: Instant) -> Instant {
-        first.after((self.delay / 6).clamp(MIN_FOUNDING, MAX_FOUNDING))
+        first.after(self.founding_window())
+    }
+
+    fn founding_window(&self) -> Duration {
+        (self.delay / 6).clamp(MIN_FOUNDING, MAX_FOUNDING)
     }
 
     fn recount(&mut self, now: Instant) {

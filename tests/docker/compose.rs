@@ -117,7 +117,7 @@ fn check_cluster_script(base_port: u16, kind: &str) {
 /// The first of five consecutive ports for a test. The ports depend on the process id, so that concurrent runs do not
 /// collide.
 fn base_port(test: u16) -> u16 {
-    15_000 + (std::process::id() % 500) as u16 * 20 + 5 * test
+    15_000 + (std::process::id() % 400) as u16 * 25 + 5 * test
 }
 
 #[support::tier(full, "runs scripts/cluster")]
@@ -204,6 +204,21 @@ async fn held_lock_survives_compose_down_and_up() {
     guard.release().await.unwrap();
     let next = nodes.newcomer().lock("job").wait(2 * TTL).acquire().await;
     drop(next.expect("the nodes vote again by themselves"));
+}
+
+/// The first experiment that people make. `scripts/network` builds the README's program.
+#[support::tier(full, "needs a Docker engine")]
+#[test]
+fn first_program_locks_on_three_of_five_new_nodes() {
+    let nodes = Compose::up(base_port(4));
+    cluster(nodes.base_port, "compose", "compose stop node1 node2").unwrap();
+    let test = std::env::current_exe().unwrap();
+    let output = Command::new(test.with_file_name("../examples/first_lock"))
+        .env("QUORUMLOCK_NODES", &nodes.urls)
+        .output()
+        .unwrap();
+    let is_locked = String::from_utf8_lossy(&output.stdout).contains("Locked, with fencing token");
+    assert!(output.status.success() && is_locked, "{output:?}");
 }
 
 /// Shows an exception that docs/guarantees.md warns of: if all nodes lose their data, a new client takes them for a new

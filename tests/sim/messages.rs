@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use quorumlock::testing::world::World;
-use quorumlock::{AcquireError, FaultKind};
+use quorumlock::{AcquireError, FaultKind, RestartGuard};
 
-use crate::common::{acquiring, finish, ms, process, restart_delay, run, settings, world};
+use crate::common::{
+    acquiring, connected, finish, ms, process, restart_delay, run, settings, world,
+};
 
 const TTL: Duration = ms(60_000);
 
@@ -98,4 +100,42 @@ fn check_advises_to_wait_only_once_the_wait_has_begun() {
     refusal(&world, ms(0));
     run(&world, ms(25_000));
     assert!(advice().starts_with("wait for 3"), "{}", advice());
+}
+
+#[test]
+fn trust_aof_is_advised_exactly_if_it_gives_a_quorum() {
+    // Three emptied nodes still owe their wait, but five emptied nodes are a new set.
+    for case @ (emptied, with_aof, helps) in
+        [(0, 3, true), (0, 2, false), (3, 5, false), (5, 5, true)]
+    {
+        let world = world(5);
+        (0..emptied).for_each(|node| world.server(node).restart_empty());
+        let witness = process(&world, TTL);
+        run(&world, ms(3_000));
+        (0..with_aof).for_each(|node| world.server(node).append_only(true));
+        (0..5).for_each(|node| world.server(node).restart_with_data());
+        let of_witness = acquiring(&world, &witness, ms(3_000)).unwrap_err();
+        for error in [of_witness, refusal(&world, ms(0))] {
+            let is_advised = error.to_string().contains("restart_guard = \"trust-aof\"");
+            assert_eq!(is_advised, helps, "{case:?}: {error}");
+        }
+        let trusting = settings(&world, TTL).restart_guard(RestartGuard::TrustAof);
+        let result = acquiring(&world, &connected(&world, trusting), ms(0));
+        assert_eq!(result.is_ok(), helps, "{case:?}");
+    }
+}
+
+#[test]
+fn flushed_nodes_name_the_setting_for_tests() {
+    let world = used();
+    let witness = process(&world, TTL);
+    (0..3).for_each(|node| world.server(node).wipe());
+    let of_newcomer = refusal(&world, ms(0));
+    for error in [
+        of_newcomer,
+        acquiring(&world, &witness, ms(1_000)).unwrap_err(),
+    ] {
+        let advice = "(in tests, set restart_guard = \"off\")";
+        assert!(error.to_string().contains(advice), "{error}");
+    }
 }

@@ -70,7 +70,7 @@ impl Nodes {
                     NodeState::Ready
                 }
                 Standing::Young { until } => {
-                    since = until.before(self.restart_delay);
+                    since = until.before(self.roster.wait_of(index, now));
                     let left = until.since(now);
                     NodeState::Restarting { left }
                 }

@@ -194,6 +194,15 @@ impl Process {
 }
 
 impl Facts {
+    /// A lower bound on the age of the process, if it was never flushed and never a replica. Any lease that such a
+    /// server has forgotten was granted before it started.
+    pub(crate) fn lossless_uptime(&self) -> Option<Duration> {
+        let process = self.process.as_ref()?;
+        let (_, started) = process.started(self.now)?;
+        let is_lossless = process.was_never_a_replica() && !process.history?.flushed;
+        is_lossless.then(|| Duration::from_millis(self.now.saturating_sub(started)))
+    }
+
     /// Whether the server has replicas or was promoted from a replica. In both cases another server may take its place.
     pub(crate) fn is_replicated(&self) -> bool {
         (self.process.as_ref()).is_some_and(|it| it.promoted || it.has_replicas)

@@ -180,6 +180,12 @@ fn restarts_without_data() {
 
 #[support::tier(standard, "runs many seeds")]
 #[test]
+fn empty_majority() {
+    check("availability::empty_majority", &[Operation::EmptyMajority]);
+}
+
+#[support::tier(standard, "runs many seeds")]
+#[test]
 fn busy_servers_and_bad_networks() {
     let causes = check(
         "availability::busy_servers_and_bad_networks",

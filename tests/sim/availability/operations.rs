@@ -17,6 +17,8 @@ pub const STALLS: [Duration; 3] = [ms(700), secs(2), secs(5)];
 pub enum Operation {
     InTurn(Comeback),
     AtOnce(Comeback),
+    /// All nodes fail. A majority soon comes back empty, and the others return later with their data.
+    EmptyMajority,
     Busy,
     BadLookups,
     Partition,
@@ -47,7 +49,10 @@ impl Operation {
     ];
 
     pub fn restarts(self) -> bool {
-        matches!(self, Operation::InTurn(_) | Operation::AtOnce(_))
+        matches!(
+            self,
+            Operation::InTurn(_) | Operation::AtOnce(_) | Operation::EmptyMajority
+        )
     }
 
     pub async fn run(self, site: &Site) {
@@ -70,6 +75,16 @@ impl Operation {
             }
             Operation::AtOnce(comeback) => {
                 drop(join_all(nodes.map(|node| restart(site, node, comeback))).await)
+            }
+            Operation::EmptyMajority => {
+                let fail = async |node| {
+                    if (first + node as u64) % all <= all / 2 {
+                        restart(site, node, Comeback::Empty).await;
+                    } else {
+                        stop_for(site, node, span * 2, Comeback::WithData).await;
+                    }
+                };
+                join_all((0..world.nodes()).map(fail)).await;
             }
             Operation::Busy => {
                 let stall = pick(world, &STALLS);
@@ -105,7 +120,12 @@ async fn restart(site: &Site, node: usize, comeback: Comeback) {
         return server.move_name();
     }
     let down = world.span(ms(50), secs(pick(world, &[1, 1, 4])));
-    record(site, node, down, effect);
+    stop_for(site, node, down, comeback).await;
+}
+
+async fn stop_for(site: &Site, node: usize, down: Duration, comeback: Comeback) {
+    let (world, server) = (&site.world, site.world.server(node));
+    record(site, node, down, Effect::Restart(comeback));
     server.kill();
     world.sleep(down).await;
     if comeback == Comeback::WithData {

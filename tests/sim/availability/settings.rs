@@ -93,6 +93,12 @@ impl Settings {
         secs(longest_lease.as_secs_f64().ceil() as u64 + 1)
     }
 
+    /// How long the servers of a majority that looks new must have run, if the other nodes are down.
+    pub fn short_wait(&self) -> Duration {
+        let lease = self.lease().mul_f64(1.0 + self.drift_factor) + self.drift_margin;
+        lease.max(secs(10))
+    }
+
     /// The time to connect, identify the server and write its marker.
     pub fn handshake(&self) -> Duration {
         self.round_trip * 6

@@ -7,7 +7,7 @@ use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
 use super::{drift, failover, remedies, restarts, topology, versions};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
-use crate::proto::{Cause, Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind, NoVote};
 use crate::quorum::Quorum;
 
 mod clocks;
@@ -238,7 +238,9 @@ impl Case<'_> {
                 )
             };
             let remedy = match vote.has_begun {
-                true if restarts::is_delay_short(self.settings) => {
+                true if vote.cause == NoVote::NewMajority
+                    || restarts::is_delay_short(self.settings) =>
+                {
                     "wait, and start any missing nodes"
                 }
                 true => {

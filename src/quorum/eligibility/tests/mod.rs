@@ -144,3 +144,18 @@ fn new_replication_id_without_a_promotion_keeps_the_restart_marker() {
     assert!(decision.marker_is_stored(&facts.stored));
     assert_eq!(decision.epoch, Some(Epoch::NotPromoted));
 }
+
+#[test]
+fn uptime_is_lossless_only_without_a_flush_or_replication() {
+    assert_eq!(primary(20).lossless_uptime(), Some(Duration::from_secs(19)));
+    assert_eq!(promoted(20).lossless_uptime(), None);
+    let flushed = History {
+        flushed: true,
+        ..History::default()
+    };
+    for history in [None, Some(flushed)] {
+        let mut facts = primary(20);
+        facts.process.as_mut().unwrap().history = history;
+        assert_eq!(facts.lossless_uptime(), None);
+    }
+}

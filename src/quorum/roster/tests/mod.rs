@@ -1,6 +1,7 @@
 use super::*;
 
 mod model;
+mod new_majority;
 
 const DELAY: Duration = Duration::from_secs(62);
 

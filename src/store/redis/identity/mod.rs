@@ -199,6 +199,7 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
             run_id,
             since: Duration::from_millis(decision.marker.since),
             data_age: age(decision.marker.since),
+            lossless_uptime: facts.lossless_uptime(),
             founded: age(founded),
             marker: format_marker(&decision.marker, None).into(),
             is_provisional: !decision.marker_is_stored(&facts.stored),

@@ -61,7 +61,8 @@ impl Judge<'_> {
             .filter(|restart| restart.comeback != Comeback::WithData)
     }
 
-    /// Whether a client may have taken the nodes for a new set, so recently that they would otherwise have no vote `now`.
+    /// Whether a client may have taken the nodes for a new set or a new majority, so recently that they would otherwise
+    /// have no vote `now`.
     /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and no running client sees it
     fn looked_new(&self, now: Duration) -> bool {
         let (settings, nodes) = (self.settings, self.settings.nodes);
@@ -69,11 +70,11 @@ impl Judge<'_> {
             let life = self.life(process);
             let recent =
                 life.start.max(now.saturating_sub(settings.restart_delay()))..now.min(life.end);
-            let is_new = |node| {
+            let is_new_for = |node, wait: Duration| {
                 self.losses(node).any(|loss| {
                     let has_known_it =
                         self.reaches(process, node, Duration::ZERO) < loss.down.start;
-                    loss.down.end <= recent.end
+                    loss.down.end + wait <= recent.end
                         && !has_known_it
                         && self.was_met_by_newcomer(loss, &recent)
                 })
@@ -81,19 +82,20 @@ impl Judge<'_> {
             if recent.end < recent.start {
                 return false;
             }
-            match (0..nodes).filter(|&node| !is_new(node)).collect::<Vec<_>>()[..] {
-                [] => true,
-                // guarantees.md#redis-and-valkey: one may be unreachable instead
-                [old] => {
-                    nodes >= 5
-                        && cause(
-                            &self.dialling(process, old),
-                            &(life.start..life.start + settings.handshake()),
-                        )
-                        .is_some()
-                }
-                _ => false,
-            }
+            let is_old = |node: &usize| !is_new_for(*node, Duration::ZERO);
+            let old: Vec<_> = (0..nodes).filter(is_old).collect();
+            let first_dial = life.start..life.start + settings.handshake();
+            let was_missed =
+                |node: &usize| cause(&self.dialling(process, *node), &first_dial).is_some();
+            // guarantees.md#redis-and-valkey: one may be unreachable instead
+            let is_new_set = old.len() <= usize::from(nodes >= 5);
+            // guarantees.md#redis-and-valkey: all other nodes are down
+            let wait = settings.short_wait().div_f64(1.0 + settings.clock_error());
+            let round = now.saturating_sub(secs(1))..now;
+            let is_down = |node: &usize| cause(&self.down(process, *node), &round).is_some();
+            let is_new_majority =
+                || old.iter().all(is_down) && self.on_majority(|node| is_new_for(node, wait));
+            old.iter().all(was_missed) && (is_new_set || is_new_majority())
         };
         settings.guard != RestartGuard::Strict && self.processes().into_iter().any(founds)
     }

@@ -125,6 +125,14 @@ impl Judge<'_> {
         outages.chain(self.pauses(process)).collect()
     }
 
+    /// When `process` may have found that `node` refuses connections, or that its name does not resolve.
+    pub(super) fn down(&self, process: ProcessId, node: usize) -> Vec<Obstacle> {
+        self.faults(node)
+            .filter(|fault| matches!(fault.effect, Effect::Restart(_) | Effect::NoDial))
+            .filter_map(|fault| self.outage(process, fault))
+            .collect()
+    }
+
     /// When `node` did not answer `process` within `patience`.
     pub(super) fn link(
         &self,

@@ -143,6 +143,25 @@ fn second_holder_beside_a_healthy_fifth_node() {
 }
 
 #[test]
+fn grant_by_an_emptied_majority() {
+    let granted_at = |at, others| {
+        let mut case = Case::new(5);
+        case.fault(0..3, 100.0..101.0, Effect::Restart(Comeback::Empty));
+        case.fault(3..5, 100.0..140.0, others);
+        case.hold(0, at..at + 1.0);
+        case
+    };
+    let down = Effect::Restart(Comeback::WithData);
+    granted_at(110.0, down).assert_rejected("grant without votes");
+    granted_at(150.0, down).assert_rejected("grant without votes");
+    granted_at(112.0, Effect::Cut(0)).assert_rejected("grant without votes");
+    let mut case = granted_at(112.0, down);
+    case.assert_allowed();
+    case.settings.ttl = secs(30);
+    case.assert_rejected("grant without votes");
+}
+
+#[test]
 fn grant_before_the_restart_delay() {
     let granted_at = |at| {
         let mut case = Case::new(3);
