@@ -98,27 +98,34 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
     let waits = format!(
         "a restart costs a node its vote for {delay}; while a majority has none, there are no new locks"
     );
+    // A fixed pause is no advice: the wait of an empty node begins only when a client sees it, and a lease may still
+    // lack its key there afterwards.
+    let gate = if settings.nodes.len() > 2 {
+        "run `quorumlock check --restart` before each restart"
+    } else {
+        "add a third node, and then run `quorumlock check --restart` before each restart"
+    };
     let (measured, remedy) = match (settings.restart_guard, nodes.iter().all(can_be_trusted)) {
         _ if nodes.iter().all(|node| node.uptime.is_none()) => (
             format!(
                 "without INFO, a restart costs a node its vote for {delay} only if it comes back empty"
             ),
-            "allow +info, so that clients also notice a node that comes back with old data",
+            "allow +info, so that clients also notice a node that comes back with old data".to_owned(),
         ),
         (RestartGuard::TrustAof, true) => (
             format!(
                 "a restart costs no vote, unless the node comes back empty: then it waits for {delay}"
             ),
-            "after a crash, or with a stale or restored file, start the node empty or keep it down for that long",
+            "after a crash, or with a stale or restored file, start the node empty or keep it down for that long".to_owned(),
         ),
         (RestartGuard::Auto, true) => (
             waits,
-            "leave that much time between restarts; for efficiency locks, set restart_guard to trust-aof",
+            format!("{gate}; for efficiency locks, set restart_guard to trust-aof"),
         ),
-        _ if is_delay_short(settings) => (waits, "leave that much time between restarts"),
+        _ if is_delay_short(settings) => (waits, gate.to_owned()),
         _ => (
             waits,
-            "leave that much time between restarts, or lower max_ttl",
+            format!("{gate}; a lower max_ttl shortens the wait"),
         ),
     };
     Finding::note(measured, remedy)
@@ -156,6 +163,24 @@ mod tests {
 
     use super::*;
     use crate::Config;
+
+    #[test]
+    fn restart_advice_names_the_check_and_the_nodes_that_it_needs() {
+        let node = NodeReport {
+            uptime: Some(Duration::ZERO),
+            ..NodeReport::default()
+        };
+        for (urls, start) in [
+            ("redis://a,redis://b", "add a third"),
+            ("redis://a,redis://b,redis://c", "run"),
+        ] {
+            let remedy = cost(&Config::new([urls]).check().unwrap(), &[&node]).remedy;
+            assert!(
+                remedy.starts_with(start) && remedy.contains("check --restart"),
+                "{remedy}"
+            );
+        }
+    }
 
     #[test]
     fn only_a_short_restart_delay_raises_the_probe_rate() {
