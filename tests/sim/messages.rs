@@ -139,3 +139,24 @@ fn flushed_nodes_name_the_setting_for_tests() {
         assert!(error.to_string().contains(advice), "{error}");
     }
 }
+
+#[test]
+fn check_says_when_an_old_setting_expires() {
+    let world = world(3);
+    process(&world, 2 * TTL);
+    run(&world, ms(20_000));
+    let expiry = || {
+        let (process, client) = world.client(settings(&world, TTL)).unwrap();
+        let task = world.spawn(process, async move { client.check().await });
+        let report = finish(&world, &task, ms(10_000));
+        let seconds = report.findings.iter().find_map(|finding| {
+            let (_, time) = finding.remedy.split_once("the old value expires in ")?;
+            time.strip_suffix(" s")?.parse().ok()
+        });
+        assert_eq!(report.good, seconds.is_none(), "{report}");
+        seconds.map(Duration::from_secs)
+    };
+    run(&world, expiry().unwrap() - ms(4_000));
+    run(&world, expiry().unwrap());
+    assert_eq!(expiry(), None);
+}

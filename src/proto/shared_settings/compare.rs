@@ -37,6 +37,8 @@ pub(crate) struct Disagreement {
     /// The fingerprint of the other client's settings.
     pub(crate) fingerprint: String,
     last_seen: Duration,
+    /// The time until the nodes forget the other client's settings, unless a client stores them again.
+    pub(crate) expires_in: Duration,
 }
 
 impl NodeView {
@@ -73,6 +75,7 @@ impl SharedSettings {
                 is_dangerous,
                 fingerprint: other.id.clone(),
                 last_seen: entry.last_seen,
+                expires_in: entry.expires_in,
             });
         };
         let common = self.most_common_nodes(entry, views);

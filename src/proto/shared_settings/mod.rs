@@ -60,6 +60,7 @@ pub(crate) struct Entry {
     first_seen: Duration,
     /// How long ago a client last stored the entry.
     last_seen: Duration,
+    expires_in: Duration,
 }
 
 /// With names of this length, the script's eight entries of 32 nodes fit into the 32 KiB that it reads.
@@ -146,7 +147,7 @@ impl Entry {
 
     fn decode(line: &str, now: Duration) -> Option<Entry> {
         let words: Vec<&str> = line.split(' ').collect();
-        let (&[id, first, last, _expires, version], rest) = words.split_first_chunk()?;
+        let (&[id, first, last, expires, version], rest) = words.split_first_chunk()?;
         let (&[max_ttl, factor, safe_delay, delay], rest) = rest.split_first_chunk()?;
         let (&[guard, fencing, plain_keys], nodes) = rest.split_first_chunk()?;
         if version != "1" || !(1..=MAX_NODES).contains(&nodes.len()) {
@@ -169,6 +170,7 @@ impl Entry {
             settings,
             first_seen: now.saturating_sub(millis(first)?),
             last_seen: now.saturating_sub(millis(last)?),
+            expires_in: millis(expires)?.saturating_sub(now),
         })
     }
 }

@@ -55,6 +55,7 @@ fn entry_round_trips() {
         settings: settings.clone(),
         first_seen: 8 * SECOND,
         last_seen: 4 * SECOND,
+        expires_in: 58 * SECOND,
     };
     assert_eq!(stored(&settings), [expected]);
 }

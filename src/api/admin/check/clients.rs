@@ -26,10 +26,15 @@ impl Client {
         let views = self.all(|node| self.view_of(node, report)).await;
         let mut findings = self.missing_nodes(report).await.findings(report);
         for found in ours.disagreements(&views) {
+            // The time is rounded up, so that the next check is not too early.
+            let remedy = format!(
+                "{REMEDY}. If all clients agree by now, the old value expires in {} s",
+                found.expires_in.as_millis().div_ceil(1000)
+            );
             findings.push(if found.is_dangerous {
-                Finding::warning(found.to_string(), REMEDY)
+                Finding::warning(found.to_string(), remedy)
             } else {
-                Finding::note(found.to_string(), REMEDY)
+                Finding::note(found.to_string(), remedy)
             });
         }
         if report.votes >= report.quorum {
