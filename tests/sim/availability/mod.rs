@@ -181,7 +181,9 @@ fn restarts_without_data() {
 #[support::tier(standard, "runs many seeds")]
 #[test]
 fn empty_majority() {
-    check("availability::empty_majority", &[Operation::EmptyMajority]);
+    // With nothing but total outages, most calls would have an excuse.
+    let operations = &[Operation::EmptyMajority, Operation::BadLookups];
+    check("availability::empty_majority", operations);
 }
 
 #[support::tier(standard, "runs many seeds")]
