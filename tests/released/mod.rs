@@ -4,7 +4,7 @@
 //! the command's package, since it needs both the library and the command.
 //!
 //! Files are named by version, and `versions.rs` has the commits. A version that added no stored format has no
-//! `stored_` file.
+//! `stored_` file, and a sample that would equal the previous version's is left out.
 
 mod command;
 mod dependencies;

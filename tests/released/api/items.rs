@@ -56,3 +56,8 @@ mod v0_1_6 {
 mod v0_1_7 {
     include!("v0_1_7.rs");
 }
+
+/// What this release added.
+mod v0_1_8 {
+    include!("v0_1_8.rs");
+}
