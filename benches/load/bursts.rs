@@ -14,7 +14,10 @@ pub async fn compare(network: &Network) {
     let calls = sized(1_000, 50);
     header(
         &format!("{} calls at once", count(calls)),
-        "failed | the same, rslock with one attempt | held locks lost",
+        &format!(
+            "failed | the same, rslock with one attempt | held locks lost | failed and lost, {}",
+            Library::Released
+        ),
     );
     for (title, round_trip, megabits, wait, bursts) in [
         (
@@ -33,7 +36,7 @@ pub async fn compare(network: &Network) {
         ),
     ] {
         if megabits < FAST && matches!(network, Network::Proxies) {
-            println!("| {title} | not measured: a proxy limits no bandwidth | | |");
+            println!("| {title} | not measured: a proxy limits no bandwidth | | | |");
             continue;
         }
         let run = async |library: Library| {
@@ -56,9 +59,10 @@ pub async fn compare(network: &Network) {
             (count(failed), lost(&held))
         };
         let (failed, lost) = run(Library::Today).await;
+        let (released_failed, released_lost) = run(Library::Released).await;
         let (theirs, _) = run(Library::Rslock).await;
         println!(
-            "| {title} | {failed} of {} | {theirs} | {lost} |",
+            "| {title} | {failed} of {} | {theirs} | {lost} | {released_failed}; {released_lost} |",
             count(calls * bursts)
         );
     }

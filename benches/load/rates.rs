@@ -14,7 +14,10 @@ use crate::network::{FAST, Network};
 pub async fn at_a_distance(network: &Network) {
     header(
         "round trip | `node_timeout`",
-        "pairs a second | relative to rslock | the same, after the first 2 s | failed",
+        &format!(
+            "pairs a second | relative to rslock | the same, after the first 2 s | failed | pairs and failed, {}",
+            Library::Released
+        ),
     );
     let routes = [(20, 500), (20, 50), (60, 150), (180, 750)];
     for &(round_trip, timeout) in sized(&routes[..], &routes[..1]) {
@@ -27,34 +30,43 @@ pub async fn at_a_distance(network: &Network) {
             measure(&client, sized(500, 20)).await
         };
         let (theirs, own) = (run(Library::Rslock).await, run(Library::Today).await);
+        let released = run(Library::Released).await;
         println!(
-            "| {round_trip} ms | {timeout} ms | {} | {:.2} | {:.2} | {} |",
+            "| {round_trip} ms | {timeout} ms | {} | {:.2} | {:.2} | {} | {}; {} |",
             number(own.per_second),
             own.per_second / theirs.per_second,
             own.steady / theirs.steady,
             own.failed,
+            number(released.per_second),
+            released.failed,
         );
     }
 }
 
 /// A client holds many locks while its round trip triples.
 pub async fn through_a_slowdown(network: &Network) {
-    let nodes = network.nodes(5);
-    nodes.route(150, FAST);
-    let client = Library::Today.connect(&nodes.urls, TIMEOUT).await;
-    let locks = client.hold_many(sized(20_000, 200)).await;
     header(
-        &format!("round trip, with {} locks", count(locks.len())),
+        "library | round trip",
         &format!("{RATE_COLUMNS} | locks lost"),
     );
-    for (title, round_trip) in [
-        ("150 ms", 150),
-        ("then 450 ms, the first 6 s", 450),
-        ("the next 6 s", 450),
-    ] {
-        nodes.route(round_trip, FAST);
-        let cells = measure(&client, 50).await.cells();
-        println!("| {title} | {cells} | {} |", lost(&locks));
+    for library in [Library::Today, Library::Released] {
+        let nodes = network.nodes(5);
+        nodes.route(150, FAST);
+        let client = library.connect(&nodes.urls, TIMEOUT).await;
+        let locks = client.hold_many(sized(20_000, 200)).await;
+        for (title, round_trip) in [
+            ("150 ms", 150),
+            ("then 450 ms, the first 6 s", 450),
+            ("the next 6 s", 450),
+        ] {
+            nodes.route(round_trip, FAST);
+            let cells = measure(&client, 50).await.cells();
+            let (lost, held) = (count(lost(&locks)), count(locks.len()));
+            println!("| {library} | {title} | {cells} | {lost} of {held} |");
+        }
+        // Its releases must not run during the next measurement.
+        nodes.route(0, FAST);
+        client.close().await;
     }
 }
 
