@@ -7,9 +7,12 @@
 //! rounds.rs    contenders in shuffled rounds, and the medians of their figures
 //! measure.rs   CPU time and memory of this process, and the work of the nodes
 //! table.rs     Markdown
+//! chart        SVG, shared with the simulation's plots
 //! ```
 
 pub mod bare;
+#[path = "../../tests/sim/plots/chart.rs"]
+pub mod chart;
 pub mod library;
 pub mod measure;
 pub mod rounds;
@@ -36,6 +39,15 @@ pub fn sized<T>(full: T, quick: T) -> T {
         quick
     } else {
         full
+    }
+}
+
+/// Writes a plot for `docs/plots` into `target`. A quick run writes none, because its figures mean nothing.
+pub fn save_plot(name: &str, chart: &chart::Chart) {
+    if sized(true, false) {
+        let path = format!("target/{name}.svg");
+        std::fs::write(&path, chart.draw()).expect("the plot is written");
+        println!("\nThe plot is in {path}.");
     }
 }
 

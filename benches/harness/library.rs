@@ -112,6 +112,14 @@ impl Client {
         })
     }
 
+    /// Tries a lock once, and returns whether it was granted, however its release ends.
+    pub async fn try_once(&self, name: &str) -> bool {
+        match self {
+            Client::Rslock(_) => self.pair(name, Duration::ZERO).await.is_some(),
+            _ => self.hold(name, 1, Duration::ZERO).await.is_some(),
+        }
+    }
+
     /// Waits for a lock, or for one of several permits. rslock neither queues nor extends, and always fails.
     pub async fn hold(&self, name: &str, permits: usize, wait: Duration) -> Option<Held> {
         either!(self, client => {

@@ -1,7 +1,8 @@
-//! One busy client: distant nodes, bursts of calls, and many held locks.
+//! One busy client: distant nodes, nodes that become slower, bursts of calls, and many held locks.
 
 mod bursts;
 mod held;
+mod latency;
 mod network;
 mod rates;
 
@@ -12,6 +13,7 @@ fn main() {
         ("distant", || on_network(rates::at_a_distance)),
         ("bursts", || on_network(bursts::compare)),
         ("slowdown", || on_network(rates::through_a_slowdown)),
+        ("latency", latency::sweep),
         ("held", held::compare),
     ]);
 }

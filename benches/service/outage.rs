@@ -1,28 +1,30 @@
-//! Two clients serve 100 requests a second on 50 names, with 50 ms of work each, while three of five nodes fail.
+//! Two clients serve 100 requests a second on 50 names, with 50 ms of work each, while three of five nodes fail or
+//! answer late.
 //!
 //! All contenders run at the same time on the same nodes, and get the same requests. A request fails if it cannot
 //! begin its work within 5 s. No call is cancelled, since rslock would leave its keys behind.
 //!
 //! The table counts the requests that arrive during the fault.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
+use harness::chart::{Chart, Line};
 use harness::library::TTL;
 use harness::rounds::quantile;
 use harness::table::{count, header, number};
-use harness::{SECOND, sized};
+use harness::{SECOND, save_plot, sized};
 use quorumlock::{Client, Config, RestartGuard};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rslock::LockManager;
-use support::{Cluster, Server};
+use support::{Cluster, Proxy, Server};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::chart::{Chart, Line};
-
 const RATE: u32 = 100;
+const FAULTY: usize = 3;
 const NAMES: usize = 50;
 const WORK: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -65,6 +67,9 @@ const FAULTS: [Fault; 3] = [
     },
 ];
 
+/// The round trips of slow nodes, in milliseconds. Both are within `node_timeout`, so no node counts as failed.
+const LATENCIES: [u64; 2] = [165, 380];
+
 struct Service {
     label: &'static str,
     call: Call,
@@ -90,39 +95,72 @@ impl Drop for Working<'_> {
     }
 }
 
+/// The requests of each of the [`CALLS`].
+type Results = [Vec<Request>; CALLS.len()];
+
 pub fn run() {
-    let runtime = harness::runtime();
-    let (outage, seconds) = sized((5..15, 20), (1..3, 4));
-    header(
-        "three of five nodes | call",
-        "requests | failed | p99, ms | duplicate work",
-    );
-    for (index, fault) in FAULTS.iter().enumerate() {
-        let servers = Cluster::with(5, |_, server| server.aof(true));
-        let start = Instant::now();
-        let services = CALLS.map(|(label, call)| {
-            runtime.spawn(Service::new(label, call, &servers.urls()).serve(start, seconds))
-        });
-        for (second, change) in [(outage.start, fault.begin), (outage.end, fault.end)] {
-            std::thread::sleep((second * SECOND).saturating_sub(start.elapsed()));
-            servers.iter().take(3).for_each(change);
-        }
-        let mut lines = Vec::new();
-        for ((label, _), service) in CALLS.iter().zip(services) {
-            let requests = runtime.block_on(service).expect("no panic");
-            let during = Vec::from_iter(
-                requests
-                    .iter()
-                    .filter(|request| outage.contains(&request.second)),
-            );
-            print_row(fault.name, label, &during);
-            lines.push(line(label, &requests, seconds));
-        }
-        if index == 0 && sized(true, false) {
-            draw(lines);
-        }
+    print_header();
+    let [plotted, ..] = FAULTS.map(|fault| {
+        let servers = start_servers();
+        let change = |step: fn(&Server)| servers.iter().take(FAULTY).for_each(step);
+        measure(
+            fault.name,
+            &servers.urls(),
+            &|| change(fault.begin),
+            &|| change(fault.end),
+        )
+    });
+    draw(&plotted);
+}
+
+/// Only this part has proxies, because they would accept connections for a node that is down.
+pub fn run_slow() {
+    print_header();
+    for millis in LATENCIES {
+        let servers = start_servers();
+        let proxies = Proxy::in_front_of_all(servers.ports());
+        let urls = Vec::from_iter(proxies.iter().map(Proxy::url));
+        let delay = |millis| {
+            for proxy in &proxies[..FAULTY] {
+                proxy.delay(Duration::from_millis(millis) / 2);
+            }
+        };
+        let fault = format!("answer after {millis} ms");
+        measure(&fault, &urls, &|| delay(millis), &|| delay(0));
     }
-    println!("\nThe plot of a full run is in target/service.svg.");
+}
+
+fn start_servers() -> Cluster {
+    Cluster::with(5, |_, server| server.aof(true))
+}
+
+/// The seconds in which the nodes are faulty, and the length of the whole run.
+fn timeline() -> (Range<u32>, u32) {
+    sized((5..15, 20), (1..3, 4))
+}
+
+/// Serves requests through one fault, and prints its rows.
+fn measure(fault: &str, urls: &[String], begin: &dyn Fn(), end: &dyn Fn()) -> Results {
+    let (runtime, (outage, seconds)) = (harness::runtime(), timeline());
+    let start = Instant::now();
+    let services = CALLS.map(|(label, call)| {
+        (
+            label,
+            runtime.spawn(Service::new(label, call, urls).serve(start, seconds)),
+        )
+    });
+    for (second, change) in [(outage.start, begin), (outage.end, end)] {
+        std::thread::sleep((second * SECOND).saturating_sub(start.elapsed()));
+        change();
+    }
+    services.map(|(label, service)| {
+        let requests = runtime.block_on(service).expect("no panic");
+        let during = requests
+            .iter()
+            .filter(|request| outage.contains(&request.second));
+        print_row(fault, label, &Vec::from_iter(during));
+        requests
+    })
 }
 
 impl Service {
@@ -194,6 +232,13 @@ impl Service {
     }
 }
 
+fn print_header() {
+    header(
+        "three of five nodes | call",
+        "requests | failed | p99, ms | duplicate work",
+    );
+}
+
 fn print_row(fault: &str, label: &str, requests: &[&Request]) {
     let failed = requests.iter().filter(|request| !request.is_served).count();
     let duplicates = requests
@@ -211,28 +256,38 @@ fn print_row(fault: &str, label: &str, requests: &[&Request]) {
     );
 }
 
-fn line(label: &str, requests: &[Request], seconds: u32) -> Line {
+/// Counts the chosen requests in each second.
+fn line(label: &str, requests: &[Request], is_chosen: fn(&Request) -> bool) -> Line {
+    let (_, seconds) = timeline();
     let point = |second: u32| {
-        let is_prompt = |request: &&Request| {
-            request.second == second && request.is_served && request.latency < SECOND
-        };
-        (
-            f64::from(second) + 0.5,
-            requests.iter().filter(is_prompt).count() as f64,
-        )
+        let chosen = requests
+            .iter()
+            .filter(|request| request.second == second && is_chosen(request));
+        (f64::from(second) + 0.5, chosen.count() as f64)
     };
     Line {
         name: label.to_owned(),
         points: (0..seconds).map(point).collect(),
+        is_dashed: false,
     }
 }
 
-fn draw(lines: Vec<Line>) {
+fn draw(results: &Results) {
+    let is_prompt = |request: &Request| request.is_served && request.latency < SECOND;
+    let calls = CALLS.iter().zip(results);
+    let mut lines = Vec::from_iter(calls.map(|((label, call), requests)| Line {
+        is_dashed: matches!(call, Call::Rslock),
+        ..line(label, requests, is_prompt)
+    }));
+    let [fail_open, ..] = results;
+    lines.push(line("fail_open duplicates", fail_open, |request| {
+        request.is_duplicate
+    }));
     let chart = Chart {
         title: "A service with 100 requests a second. Three of five nodes are down from 5 s to 15 s.",
         x: "arrival of the request, in seconds",
         y: "requests served within 1 s",
         lines,
     };
-    std::fs::write("target/service.svg", chart.draw()).expect("the plot is written");
+    save_plot("service", &chart);
 }

@@ -16,6 +16,8 @@ pub struct Line {
     pub name: String,
     /// The points, ordered from left to right.
     pub points: Vec<(f64, f64)>,
+    /// A dashed line does not hide an earlier line with the same values.
+    pub is_dashed: bool,
 }
 
 const WIDTH: f64 = 720.0;
@@ -102,9 +104,15 @@ impl Chart {
                 .iter()
                 .map(|&(a, b)| format!("{:.1},{:.1}", x(a), y(b)));
             let points: Vec<String> = points.collect();
+            // Each line has its own pattern, so that two dashed lines do not hide each other either.
+            let dashes = if line.is_dashed {
+                format!(" stroke-dasharray=\"{} 6\"", 12 / (index + 1))
+            } else {
+                String::new()
+            };
             let _ = writeln!(
                 out,
-                "<polyline class=\"l{index}\" points=\"{}\"/>",
+                "<polyline class=\"l{index}\"{dashes} points=\"{}\"/>",
                 points.join(" ")
             );
         }

@@ -40,6 +40,7 @@ pub fn waiting() -> [Chart; 2] {
                 .iter()
                 .map(|(count, wait)| (*count, of(wait)))
                 .collect(),
+            is_dashed: false,
         };
         gaps.push(line(|wait| wait.gap));
         requests.push(line(|wait| wait.requests));
@@ -129,6 +130,7 @@ pub fn node_timeout() -> Chart {
             .into_iter()
             .map(|percent| (f64::from(percent) / 100.0, failed(nodes, dead, percent)))
             .collect(),
+        is_dashed: false,
     };
     Chart {
         title: "Tries that fail on a free lock, one round each",
