@@ -76,6 +76,8 @@ pub(crate) struct Common {
     #[arg(long, global = true, display_order = LAST, value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// Print JSON
+    ///
+    /// Only errors in the syntax of the command line stay plain text.
     #[arg(long, global = true, display_order = LAST)]
     pub(crate) json: bool,
 }
@@ -94,10 +96,11 @@ pub(crate) enum Action {
     Run(Box<Run>),
     /// Show who holds a lock, by quorum and on each node
     ///
-    /// If the lock is free and permits of a semaphore with that name are held, it shows those.
+    /// If the lock is free and permits of a semaphore with that name are held, it shows those. The JSON then has the
+    /// state "semaphore" and the list "permits".
     Status {
         resource: OsString,
-        /// Show all permits of the semaphore RESOURCE, which has this many
+        /// Show all permits of the semaphore RESOURCE, which has this many, without searching for them
         #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=1_000))]
         permits: Option<u16>,
         #[command(flatten)]
@@ -105,8 +108,19 @@ pub(crate) enum Action {
     },
     /// Print a line for each change of a lock's leader, until interrupted
     ///
-    /// A leader is a holder with a label, as an exclusive `quorumlock run` is. Its term is its fencing token. A
-    /// line says who leads, "nobody", or "cannot tell". With --json each line is one object.
+    /// A leader is a holder with a label. `quorumlock run` sets one after 100 ms, if it holds a single exclusive lock.
+    /// Each line has a timestamp and one of these texts, or with --json one object:
+    ///
+    /// "leader, term N: LABEL": the leader's fencing token is N. In JSON, state is "leader", term is N, value is the
+    /// label, and holder has the label's parts, such as the host.
+    ///
+    /// "nobody": the lock is free, or its leader has resigned. In JSON, state is "nobody".
+    ///
+    /// "held by PROGRAM (HOST, process N), for TIME": the holder has no label, so the lock is polled once a second. In
+    /// JSON, state is "unknown", and holder describes the process.
+    ///
+    /// "cannot tell: CAUSE": nodes have failed, for example, or the holder has neither a label nor a name. In JSON,
+    /// state is "unknown", and cause has the reason.
     Watch {
         resource: OsString,
         #[command(flatten)]
@@ -206,7 +220,8 @@ pub(crate) struct Run {
     /// Do not report holders, skips or clock drift
     ///
     /// The holder is named neither while waiting nor with status 75. The skip of a scheduled job is still reported if
-    /// its mark is in the future.
+    /// its mark is in the future. Drift is otherwise reported once, if at least three extensions show that a node's clock
+    /// runs steadily fast by over half of drift.factor.
     #[arg(long, short)]
     pub(crate) quiet: bool,
     /// Report each step
@@ -217,7 +232,7 @@ pub(crate) struct Run {
 
     /// How long the lock lasts unless it is extended
     ///
-    /// [default: 10s, or as configured]
+    /// By default it is extended after each tenth of this time. [default: 10s, or as configured]
     #[arg(long, value_name = "DURATION", help_heading = LOCK)]
     pub(crate) ttl: Option<String>,
     /// Keep the lock this long, even if the command ends
@@ -313,7 +328,8 @@ pub(crate) struct Run {
     /// Signal only the main process, for a daemon
     ///
     /// The daemon manages its workers. They get TERM once it has ended, and KILL after --grace. With -c, start the
-    /// daemon with exec. HUP, USR1 and USR2 do not end the wait for the lock.
+    /// daemon with exec. HUP, USR1 and USR2 do not end the wait for the lock. Only KILL, TSTP and CONT go to all
+    /// processes. The exit status is that of the main process.
     #[arg(long, help_heading = COMMAND)]
     pub(crate) signal_main: bool,
 
@@ -326,7 +342,8 @@ pub(crate) struct Run {
     /// Run once for each time of a crontab expression
     ///
     /// Like --once-per, for an expression such as '0 3 * * 1-5'. Each call, including a manual retry, counts for the
-    /// latest scheduled time.
+    /// latest scheduled time. Fields and summer time work as in cron, so a time in the hour that is repeated in autumn
+    /// counts once.
     #[arg(long, value_name = "EXPRESSION", group = "job", help_heading = SCHEDULED)]
     pub(crate) schedule: Option<String>,
     /// The zone of --schedule, such as Europe/Berlin

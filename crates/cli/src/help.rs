@@ -78,6 +78,33 @@ pub(crate) const RUN: Sections = &[
   --permits the resource is the permit that it has, such as uploads/2.",
     ),
     (
+        "Failed nodes",
+        "  Without --wait, even --if-held skip and --at-least wait up to 30s for
+  unreachable nodes. Restarted nodes that do not count yet get ten minutes,
+  except with -n. If --wait is given, it and the number of tries limit that
+  time too, but not for a scheduled job.
+  If the nodes are unreachable when the command ends, quorumlock says so, and
+  tries to release the lock until that expires, for at most about 10s. After
+  TERM, INT or QUIT it exits within 3s of the command. A release or a mark
+  that is not confirmed is reported, and does not change the exit status.",
+    ),
+    (
+        "Skipped jobs",
+        "  A call that comes on time and finds that another host has run the job prints
+  nothing without --verbose. Every other skipped call prints its reason.",
+    ),
+    (
+        "Processes and signals",
+        "  Processes that still run 2s after the main one are named. The background
+  jobs of a shell that has called `exec quorumlock` are ignored. Without
+  /proc, as on macOS, only the command's process group is awaited and stopped.
+  The command gets the terminal, and pipelines such as `run … | less` work.
+  A signal that was ignored at the start, as under nohup, is not passed on.
+  Ctrl-C during the release gives 130, even if the command has succeeded.
+  If a pause or a clock step leaves the lock less time than --grace, TERM
+  waits up to one node_timeout for an extension. KILL is never delayed.",
+    ),
+    (
         "Exit status",
         "  That of the command, 128+n if signal n ended it, and:
    64  wrong usage or configuration; nothing was sent
