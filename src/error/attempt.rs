@@ -228,7 +228,7 @@ impl fmt::Display for Attempt {
             }
             Headline::NotJoined => {
                 write!(f, "lock {name} was lost before its set was complete")?;
-                return f.write_str(": it expired, or the set's fencing token was not stored");
+                return f.write_str(": it expired, or the set's fencing token was not confirmed");
             }
         }
         if self.votes.is_empty() {

@@ -126,7 +126,7 @@ fn explains_three_of_five_and_its_remedy_works() {
     let nodes = new_nodes();
     nodes.iter().skip(3).for_each(Server::kill);
     let run = Run::start(&nodes);
-    run.assert_explains("3 of 5 nodes started empty (a new set needs 4)");
+    run.assert_explains("3 of 5 nodes started empty, 2 failed");
     nodes[3].restart();
     run.assert_locks();
 }
