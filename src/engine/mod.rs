@@ -713,9 +713,9 @@ impl Engine {
 
     fn on_connected(&mut self, node: usize, identity: NodeIdentity, now: Instant) {
         let received = self.common.latest(now);
-        // Only Redis keeps shared settings. The other stores keep their locks across a restart.
-        let has_its_keys = self.common.config.shared.is_none()
-            || identity.reload.is_some_and(|reload| reload.from_aof);
+        // The other stores keep their locks across a restart.
+        let has_its_keys =
+            !self.common.config.is_redis() || identity.reload.is_some_and(|reload| reload.from_aof);
         let data_age = identity.data_age;
         let CommonState { nodes, outbox, .. } = &mut self.common;
         if nodes.on_connected(node, identity, outbox, now, received) {

@@ -96,6 +96,11 @@ pub(crate) struct EngineConfig {
 }
 
 impl EngineConfig {
+    /// Whether the nodes are Redis or Valkey servers. No other store keeps shared settings.
+    pub(super) fn is_redis(&self) -> bool {
+        self.shared.is_some()
+    }
+
     /// How long the keys of a ticket with this TTL can last. A holder may have extended them by up to `max_ttl`, and
     /// the ticket of a longer lease has that length as its TTL.
     pub(super) fn ticket_lifetime(&self, ttl: Duration) -> Duration {

@@ -69,8 +69,7 @@ impl Surveys {
 
     /// Starts the waiting surveys for which there is room.
     pub(super) fn start(&mut self, common: &mut CommonState, now: Instant) {
-        // Only Redis keeps shared settings.
-        let most = if common.config.shared.is_some() {
+        let most = if common.config.is_redis() {
             MAX_KEYS_ON_REDIS
         } else {
             MAX_KEYS_ON_STORES

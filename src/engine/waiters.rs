@@ -102,8 +102,7 @@ impl Waiter {
             },
             // A reader may be admitted while the key stays, which no peek shows.
             waited: now.since(if self.spec.shared { now } else { self.entered }),
-            // Only Redis keeps shared settings.
-            sees_expiry: config.shared.is_some(),
+            sees_expiry: config.is_redis(),
         }
     }
 

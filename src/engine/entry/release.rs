@@ -156,9 +156,9 @@ impl ReleaseRound {
         // The time spent in the scheduler must not count as latency of the nodes.
         self.job = self.job.map(|_| now);
         let (owner, until) = (self.owner, self.expired_at);
-        // Only Redis, which alone keeps shared settings, has a record for each ticket. Elsewhere there is one for each lock.
+        // Only Redis has a record for each ticket. Elsewhere there is one for each lock.
         let has_record = matches!(self.subject, Subject::AttachedLease | Subject::Ticket)
-            && common.config.shared.is_some();
+            && common.config.is_redis();
         let release = Op::Release {
             key: Arc::clone(&key),
             owner,

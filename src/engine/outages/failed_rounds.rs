@@ -106,8 +106,8 @@ fn concerns_all_names(node: usize, fault: &Fault, common: &CommonState) -> bool 
         // The key has the wrong type, for example, or an ACL forbids it.
         _ if common.nodes.rejects_permanently(node, fault) => false,
         FaultKind::Register | FaultKind::Overloaded => false,
-        // Only Redis keeps shared settings. The other stores have these faults for a single row or key.
-        FaultKind::Busy | FaultKind::ServerError => common.config.shared.is_some(),
+        // The other stores have these faults for a single row or key.
+        FaultKind::Busy | FaultKind::ServerError => common.config.is_redis(),
         _ => true,
     }
 }
