@@ -285,7 +285,10 @@ impl Engine {
             let found = match job {
                 Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),
                 Job::Release(id) => self.with_lock(id, now, |lock| lock.send_release(now)),
-                Job::Round(id) => self.start_round(id, now),
+                Job::Round(id) => {
+                    self.with_lock(id, now, |lock| lock.shed_late_callers(now));
+                    self.start_round(id, now)
+                }
             };
             if !found {
                 self.common.scheduler.skipped(job.class());

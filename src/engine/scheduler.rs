@@ -287,8 +287,8 @@ impl Scheduler {
     /// Whether the backlog refuses a caller that must be answered by `limit`, because it has no time for a round.
     pub(super) fn sheds(&mut self, limit: Instant, now: Instant) -> bool {
         let latency = self.window.latency();
-        // Without a current backlog, the latest latency may be stale.
-        if self.full_at < Some(now.before(2 * latency)) {
+        // Without a current backlog, the latest latency may be stale. One beyond the timeout was a pause or an outage.
+        if self.full_at < Some(now.before(2 * latency)) || self.window.was_answer_late() {
             return false;
         }
         // The callers with one more round trip are shed too. Otherwise each round would start at its last moment, and

@@ -11,30 +11,30 @@ use tokio::time::timeout;
 const SECOND: Duration = Duration::from_secs(1);
 
 enum Fault {
-    OfClient(fn(&Cluster, &Client)),
-    OfNodes(fn(&Node)),
+    Client(fn(&Cluster, &Client)),
+    Nodes(fn(&Node)),
     /// A fault of the nodes that spares open connections.
-    OfDials(fn(&Node)),
+    Dials(fn(&Node)),
 }
 
 const FAULTS: [(&str, Fault); 11] = [
-    ("cut_off", Fault::OfClient(Cluster::cut_off)),
-    ("crash", Fault::OfClient(Cluster::crash)),
-    ("hang", Fault::OfNodes(Node::hang)),
-    ("kill", Fault::OfNodes(Node::kill)),
-    ("restart_empty", Fault::OfNodes(Node::restart_empty)),
-    ("restart_with_data", Fault::OfNodes(Node::restart_with_data)),
-    ("wipe", Fault::OfNodes(Node::wipe)),
-    ("delay", Fault::OfNodes(|node| node.delay(60 * SECOND))),
+    ("cut_off", Fault::Client(Cluster::cut_off)),
+    ("crash", Fault::Client(Cluster::crash)),
+    ("hang", Fault::Nodes(Node::hang)),
+    ("kill", Fault::Nodes(Node::kill)),
+    ("restart_empty", Fault::Nodes(Node::restart_empty)),
+    ("restart_with_data", Fault::Nodes(Node::restart_with_data)),
+    ("wipe", Fault::Nodes(Node::wipe)),
+    ("delay", Fault::Nodes(|node| node.delay(60 * SECOND))),
     (
         "fail_with",
-        Fault::OfNodes(|node| node.fail_with(FaultKind::Busy)),
+        Fault::Nodes(|node| node.fail_with(FaultKind::Busy)),
     ),
     (
         "fail_next",
-        Fault::OfNodes(|node| node.fail_next(FaultKind::OutOfMemory, 100)),
+        Fault::Nodes(|node| node.fail_next(FaultKind::OutOfMemory, 100)),
     ),
-    ("refuse", Fault::OfDials(Node::refuse)),
+    ("refuse", Fault::Dials(Node::refuse)),
 ];
 
 /// Injects each fault into a cluster of its own, and expects the next try to fail. `new` returns the cluster, and its
@@ -45,9 +45,9 @@ async fn assert_next_try_fails(new: fn() -> (Cluster, Option<Clock>)) {
         let mut client = cluster.client();
         client.lock("before").run(async |_| ()).await.unwrap();
         match fault {
-            Fault::OfClient(inject) => inject(&cluster, &client),
-            Fault::OfNodes(inject) => cluster.nodes().iter().for_each(inject),
-            Fault::OfDials(inject) => {
+            Fault::Client(inject) => inject(&cluster, &client),
+            Fault::Nodes(inject) => cluster.nodes().iter().for_each(inject),
+            Fault::Dials(inject) => {
                 cluster.nodes().iter().for_each(inject);
                 client = cluster.client();
             }

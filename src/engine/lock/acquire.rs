@@ -133,17 +133,21 @@ impl LockContext<'_> {
         }
     }
 
-    /// Asks all nodes for the lock on behalf of the first caller (P1). `is_duplicate` says that the caller has a
-    /// ticket for a lease that this client already holds.
-    pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
-        let is_ready = matches!(self.entry.state, State::Ready);
-        while is_ready
+    /// Refuses the first callers for as long as a backlog has left them no time for the round that is about to start.
+    pub(in crate::engine) fn shed_late_callers(&mut self, now: Instant) {
+        while matches!(self.entry.state, State::Ready)
             && let Some(id) = self.entry.queue.first()
             && let Some(first) = self.common.waiters.get(id)
             && self.common.scheduler.sheds(first.answer_by, now)
         {
             self.give_up(id, now);
         }
+    }
+
+    /// Asks all nodes for the lock on behalf of the first caller (P1). `is_duplicate` says that the caller has a
+    /// ticket for a lease that this client already holds.
+    pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
+        let is_ready = matches!(self.entry.state, State::Ready);
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
             return self.common.scheduler.skipped(JobClass::Calls);

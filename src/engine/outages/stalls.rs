@@ -105,7 +105,12 @@ impl Stalls {
 
 /// Whether the lock is known to have a holder, or has had one since `since`.
 fn is_served(entry: &LockEntry, since: Instant) -> bool {
-    entry.lease().is_some()
-        || entry.refusal.as_deref().map(Refusal::why) == Some(Shortfall::Contended)
-        || entry.answered_at > since
+    let was_refused = entry.refusal.as_deref().map(Refusal::why) == Some(Shortfall::Contended);
+    let has_holder = match entry.state {
+        State::Held(_) => true,
+        // A round is scheduled because the holder may have left.
+        State::Ready => false,
+        _ => was_refused,
+    };
+    has_holder || entry.answered_at > since
 }

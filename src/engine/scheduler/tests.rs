@@ -68,6 +68,17 @@ fn only_a_current_backlog_sheds_callers() {
     assert!(!scheduler.sheds(now.after(TTL), now.after(TTL)));
 }
 
+#[test]
+fn pause_of_the_client_sheds_no_caller() {
+    let mut model = Model::new(2, 50_000);
+    model.add_client(0, 5_000);
+    model.run(1);
+    model.now = model.now.after(ms(1_500));
+    model.step(&mut Report::default());
+    let (scheduler, now) = (&mut model.clients[0].scheduler, model.now);
+    assert!(!scheduler.sheds(now.after(ms(400)), now));
+}
+
 fn with_many_extensions() -> Scheduler {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     for lock in 1..10_000 {

@@ -148,6 +148,11 @@ impl Window {
         Duration::from_secs_f32(self.latency.min(self.timeout))
     }
 
+    /// Whether the latest answered job took the whole node timeout, or longer.
+    pub(super) fn was_answer_late(&self) -> bool {
+        self.latency >= self.timeout
+    }
+
     /// The base round trip, if it is so close to the node timeout that the window grows slowly or not at all.
     pub(super) fn limiting_latency(&self) -> Option<Duration> {
         (2.0 * self.base > self.timeout).then(|| Duration::from_secs_f32(self.base))

@@ -69,6 +69,30 @@ fn stalled_callers_take_turns_and_lock_again() {
 }
 
 #[test]
+fn stalled_caller_gets_its_turn_in_a_later_outage() {
+    let (world, me, lock) = hasty_lock();
+    let calls = [(); 2].map(|()| start(&world, &me, &lock, ms(5_000)));
+    run(&world, ms(2_000));
+    on_majority(&world, |server| server.kill());
+    let [first, second] = calls.map(|call| done(&world, &call));
+    assert_eq!(first.ended, second.began);
+}
+
+#[test]
+fn former_holder_does_not_hide_a_stall() {
+    let world = world(3);
+    let (guard, me) = (acquire(&world, &process(&world, TTL)), process(&world, TTL));
+    let call = start(&world, &me, &me.1.lock(JOB), ms(1));
+    run(&world, ms(100));
+    set_round_trip(&world, ms(470));
+    for name in 0..800 {
+        world.spawn(me.0, me.1.lock(name.to_string()).run(async |_| ()));
+    }
+    drop(guard);
+    assert!(done(&world, &call).waited() < 2 * STALL);
+}
+
+#[test]
 fn holder_ends_the_stall_of_a_waiting_caller() {
     let (world, me, _) = hasty_lock();
     let _guard = acquire(&world, &process(&world, TTL));
