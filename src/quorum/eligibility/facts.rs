@@ -195,7 +195,8 @@ impl Process {
 
 impl Facts {
     /// A lower bound on the age of the process, if it was never flushed and never a replica. Any lease that such a
-    /// server has forgotten was granted before it started.
+    /// server has forgotten was granted before it started, unless single keys were deleted or evicted, or its statistics
+    /// were reset.
     pub(crate) fn lossless_uptime(&self) -> Option<Duration> {
         let process = self.process.as_ref()?;
         let (_, started) = process.started(self.now)?;
