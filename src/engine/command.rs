@@ -129,8 +129,8 @@ pub(crate) enum Command {
     /// Initialises the nodes as the first `acquire` would. A new or restarted node must wait out the restart delay
     /// before its grants count, and this command starts that delay early (P10).
     Prepare,
-    /// From now on, the engine publishes whether a quorum can grant.
-    PublishHealth(Arc<HealthSignal>),
+    /// From now on, the engine publishes whether a quorum can grant, and reads the queue of [`Handle::defer`].
+    PublishHealth(Arc<HealthSignal>, mpsc::UnboundedReceiver<Command>),
     /// A caller that fails open wants to know when its call stalls, or is served again.
     WatchProgress(ProgressWatch),
     /// A caller works without its lock. The engine may make this try, to learn whether the outage is over.
@@ -145,7 +145,7 @@ impl Command {
             Command::Acquire(_)
                 | Command::AcquireAll(_)
                 | Command::Prepare
-                | Command::PublishHealth(_)
+                | Command::PublishHealth(..)
                 | Command::UnlockedRun(_)
                 | Command::Renew(_)
                 | Command::ReleaseTicket { .. }
@@ -286,10 +286,16 @@ struct Channel {
     waiters: AtomicU64,
     process: u32,
     registry: Registry,
-    health: OnceLock<Arc<HealthSignal>>,
+    fail_open: OnceLock<FailOpenChannel>,
     /// Dropping the barrier waits for the engine, which must first see that `commands` is closed. So this field is
     /// declared last.
     barrier: Option<ExitBarrier>,
+}
+
+/// The part of a [`Channel`] that exists only once a call fails open.
+struct FailOpenChannel {
+    health: Arc<HealthSignal>,
+    deferred: mpsc::UnboundedSender<Command>,
 }
 
 impl Drop for Channel {
@@ -313,7 +319,7 @@ impl Handle {
             waiters: AtomicU64::new(1),
             process: std::process::id(),
             registry: Registry::default(),
-            health: OnceLock::new(),
+            fail_open: OnceLock::new(),
             barrier,
         }))
     }
@@ -334,10 +340,20 @@ impl Handle {
 
     /// Whether a quorum can grant. The engine begins to judge that at the first call.
     pub(crate) fn health(&self) -> &HealthSignal {
-        self.0.health.get_or_init(|| {
-            let signal = Arc::default();
-            self.send(Command::PublishHealth(Arc::clone(&signal)));
-            signal
+        &self.fail_open().health
+    }
+
+    /// Queues a timer of a call that fails open, without waking the engine. The caller must then send another command,
+    /// whose step also handles this one. Such timers seldom fire, and a step of their own would slow every call.
+    pub(crate) fn defer(&self, command: Command) {
+        _ = self.fail_open().deferred.send(command);
+    }
+
+    fn fail_open(&self) -> &FailOpenChannel {
+        self.0.fail_open.get_or_init(|| {
+            let (health, (deferred, receiver)) = (Arc::default(), mpsc::unbounded_channel());
+            self.send(Command::PublishHealth(Arc::clone(&health), receiver));
+            FailOpenChannel { health, deferred }
         })
     }
 

@@ -32,7 +32,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use futures::FutureExt;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
 
 use crate::clock::{Clock, Instant};
 use crate::error::AcquireError;
@@ -125,6 +127,8 @@ pub(crate) struct Engine {
     reporter: Option<Reporter>,
     /// `None` until the first call that fails open.
     outages: Option<Outages>,
+    /// The queue of [`Handle::defer`].
+    deferred: Option<mpsc::UnboundedReceiver<Command>>,
     /// Whether new rounds wait, because their replies would be held back for probes (P31).
     pub(crate) awaits_probes: bool,
     /// Declared last, so that `close` returns only after everything else has been dropped.
@@ -144,6 +148,7 @@ impl Engine {
             announcer: config.shared.clone().map(Announcer::new),
             reporter: config.reporter.clone().map(Reporter::new),
             outages: None,
+            deferred: None,
             awaits_probes: false,
             common: CommonState::new(config, clock, random),
         }
@@ -212,7 +217,8 @@ impl Engine {
             Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.common),
             // The hub passes this on to the connections, so the engine has nothing to do.
             Command::Prepare => {}
-            Command::PublishHealth(signal) => {
+            Command::PublishHealth(signal, deferred) => {
+                self.deferred = Some(deferred);
                 self.outages = Some(Outages::new(signal, &mut self.common, now));
             }
             Command::WatchProgress(watch) => match &mut self.outages {
@@ -327,6 +333,12 @@ impl Engine {
 
     /// Handles expired timers. Every reply that has arrived must have been passed to [`Engine::event`] first.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        // `try_recv` would wait for a caller that is preempted while it writes to the queue.
+        while let Some(deferred) = &mut self.deferred
+            && let Some(Some(timer)) = unconstrained(deferred.recv()).now_or_never()
+        {
+            self.command(timer, now);
+        }
         let mut budget = DEADLINES_PER_STEP;
         loop {
             if budget > 0
