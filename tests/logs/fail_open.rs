@@ -50,17 +50,14 @@ fn stalled_calls_warn_once_and_name_the_lock() {
     let is_locked = |lock: quorumlock::Lock| {
         block_on(lock.fail_open().run(async |held| held.is_some())).unwrap()
     };
-    cluster.node(0).delay(SECOND / 10);
+    cluster.node(0).delay(SECOND / 5);
     for _ in 0..2 {
         assert!(!is_locked(client.lock("hasty").ttl(SECOND)));
         assert!(is_locked(client.lock("other")));
     }
     let warnings = || log.warnings(&["runs without its lock", "hasty", "no answer within 50 ms"]);
     assert!(eventually(10 * SECOND, || warnings() > 0), "{}", log.all());
-    assert_eq!(
-        (warnings(), log.count(&["takes its lock again"])),
-        (1, 0),
-        "{}",
-        log.all()
-    );
+    // The log is shared with the test above, whose recovery follows hundreds of runs.
+    let recoveries = log.count(&["takes its lock again", "runs=1 "]);
+    assert_eq!((warnings(), recoveries), (1, 0), "{}", log.all());
 }
