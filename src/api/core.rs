@@ -92,6 +92,13 @@ struct EngineSlot {
     turns: Turns,
 }
 
+impl EngineSlot {
+    fn running(&self) -> Option<Handle> {
+        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
+        engine.clone().filter(|handle| !handle.is_closed())
+    }
+}
+
 /// How many generations of forked processes get their own slot.
 const GENERATIONS: usize = 8;
 
@@ -147,17 +154,23 @@ impl Core {
     /// Returns the engine, and starts one if none is running in this process. That is the case at the first lock, after
     /// a fork, and after the engine's thread has died.
     pub(crate) fn engine(&self) -> Result<Handle, AcquireError> {
+        self.engine_in(self.slot())
+    }
+
+    /// As [`Core::engine`], with the queues of this process's fail-open callers.
+    pub(super) fn engine_and_turns(&self) -> Result<(Handle, &Turns), AcquireError> {
+        let slot = self.slot();
+        Ok((self.engine_in(slot)?, &slot.turns))
+    }
+
+    fn engine_in(&self, slot: &EngineSlot) -> Result<Handle, AcquireError> {
         if self.is_closed() {
             return Err(AcquireError::Closed);
         }
-        if let Some(handle) = self.running() {
+        if let Some(handle) = slot.running() {
             return Ok(handle);
         }
-        let mut slot = self
-            .slot()
-            .engine
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.engine.write().unwrap_or_else(PoisonError::into_inner);
         // Check again under the write lock. Either a concurrent `close` sees the engine that is
         // started here, or this call sees that the client is closed.
         if self.is_closed() {
@@ -173,12 +186,7 @@ impl Core {
 
     /// The engine of this process, if it has one.
     pub(crate) fn running(&self) -> Option<Handle> {
-        let slot = self
-            .slot()
-            .engine
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
-        slot.clone().filter(|handle| !handle.is_closed())
+        self.slot().running()
     }
 
     /// Closes the client, waits for its engine, and returns the number of unconfirmed releases.
@@ -197,11 +205,7 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
-    /// The queues of this process's fail-open callers.
-    pub(super) fn turns(&self) -> &Turns {
-        &self.slot().turns
-    }
-
+    /// Finds this process's slot, which costs a system call.
     fn slot(&self) -> &EngineSlot {
         let process = std::process::id();
         let is_ours = |slot: &&EngineSlot| {

@@ -12,7 +12,7 @@ use super::{Lock, LockPart, Names, Target, all, any};
 use crate::api::RareStep;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
-use crate::engine::{Acquired, Secret};
+use crate::engine::{Acquired, Handle, Secret};
 use crate::error::{AcquireError, Headline, Loss, RunError, Vote};
 use crate::quorum::{NodeSet, Wait};
 
@@ -121,10 +121,21 @@ impl Lock {
         async move { lock.claim(Wait::For(Duration::ZERO), None).await }
     }
 
-    /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
-    #[allow(clippy::manual_async_fn)]
     pub(crate) fn claim(
         &self,
+        wait: Wait,
+        ticket: Option<&Secret>,
+    ) -> impl Future<Output = Result<Guard, AcquireError>> {
+        self.claim_on(None, wait, ticket)
+    }
+
+    /// A caller that already has a single lock's `engine` passes it, since looking it up costs a system call.
+    ///
+    /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
+    #[allow(clippy::manual_async_fn)]
+    pub(crate) fn claim_on(
+        &self,
+        engine: Option<&Handle>,
         wait: Wait,
         ticket: Option<&Secret>,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
@@ -142,7 +153,7 @@ impl Lock {
             let mut on_cancel = CancelRecorder(Some(&span));
             let outcome = 'outcome: {
                 // The rare steps are boxed, so that they take no room in a waiting task.
-                let rest = match self.claim_once(wait, ticket, &span).await {
+                let rest = match self.claim_once(engine, wait, ticket, &span).await {
                     Ok(guard) if self.options.is_none() => break 'outcome Ok(guard),
                     first => self.complete_boxed(first, wait, ticket, &span),
                 };
@@ -167,17 +178,20 @@ impl Lock {
     /// Asks the engine for the lock, or for the locks of a set or a pool.
     fn claim_once(
         &self,
+        engine: Option<&Handle>,
         wait: Wait,
         ticket: Option<&Secret>,
         span: &Span,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
         let other: RareStep<'_, _> = match &self.target {
-            Target::One(part) => match span.in_scope(|| part.send(&self.overrides, wait, ticket)) {
-                Ok(call) => {
-                    return Either::Left(call.map_ok(|acquired| part.guard(acquired, span)));
+            Target::One(part) => {
+                match span.in_scope(|| part.send(engine, &self.overrides, wait, ticket)) {
+                    Ok(call) => {
+                        return Either::Left(call.map_ok(|acquired| part.guard(acquired, span)));
+                    }
+                    Err(error) => Box::pin(ready(Err(error))),
                 }
-                Err(error) => Box::pin(ready(Err(error))),
-            },
+            }
             Target::Invalid(error) => Box::pin(ready(Err(error.clone().into()))),
             // Boxed, so that the future of a plain lock stays small.
             Target::All(parts) => {
@@ -225,7 +239,7 @@ impl Lock {
             if !starts_again {
                 break;
             }
-            outcome = self.claim_once(wait, ticket, span).await;
+            outcome = self.claim_once(None, wait, ticket, span).await;
         }
         match (outcome, &self.options) {
             (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),

@@ -28,7 +28,7 @@ impl Lock {
         if let [part] = self.parts()
             && let Ok(spec) = part.spec(&self.overrides)
             && let Ok((acquire, mut call)) =
-                part.call(spec, Wait::For(Duration::ZERO), AcquireKind::Single)
+                part.call(None, spec, Wait::For(Duration::ZERO), AcquireKind::Single)
         {
             call.answered = true;
             call.handle.send(Command::UnlockedRun(Box::new(acquire)));
@@ -50,6 +50,7 @@ impl LockPart {
 
     pub(super) fn send(
         &self,
+        engine: Option<&Handle>,
         overrides: &Overrides,
         wait: Wait,
         ticket: Option<&Secret>,
@@ -57,7 +58,7 @@ impl LockPart {
         let kind = ticket.map_or(AcquireKind::Single, |secret| {
             AcquireKind::Attach(Arc::new(*secret))
         });
-        let (acquire, call) = self.call(self.spec(overrides)?, wait, kind)?;
+        let (acquire, call) = self.call(engine, self.spec(overrides)?, wait, kind)?;
         call.handle.send(Command::Acquire(acquire));
         Ok(call)
     }
@@ -65,11 +66,15 @@ impl LockPart {
     /// Builds the engine's command, and the future that receives its result.
     fn call(
         &self,
+        engine: Option<&Handle>,
         spec: Spec,
         wait: Wait,
         kind: AcquireKind,
     ) -> Result<(Acquire, Call), AcquireError> {
-        let handle = self.core.engine()?;
+        let handle = match engine {
+            Some(engine) if !engine.is_closed() => engine.clone(),
+            _ => self.core.engine()?,
+        };
         let (reply, outcome) = oneshot::channel();
         let id = handle.new_waiter();
         let acquire = Acquire {
@@ -104,7 +109,7 @@ pub(super) fn send_all(
     let mut engines: Vec<(Handle, Vec<Acquire>)> = Vec::new();
     for (part, spec) in wanted {
         let round = spec.terms.timing.node_timeout();
-        let (mut acquire, call) = part.call(spec, wait, kind.clone())?;
+        let (mut acquire, call) = part.call(None, spec, wait, kind.clone())?;
         acquire.enclosing_wait = limit.and_then(|limit| limit.left_unless_try(round));
         // A pool's requests have no deadline at which they would pass stopped waiters, so its caller yields only if it
         // can wait until those have been removed.
