@@ -205,7 +205,7 @@ impl Drop for Outages {
 }
 
 /// Names the nodes that have failed, with their faults and a remedy.
-fn describe(votes: &[Vote], common: &CommonState) -> String {
+pub(super) fn describe(votes: &[Vote], common: &CommonState) -> String {
     let nodes = common.config.names.iter().zip(votes);
     let failed = nodes.filter_map(|(name, vote)| match vote {
         Vote::Failed(fault) => Some((&**name, fault)),

@@ -16,6 +16,7 @@ use crate::quorum::{
 mod acquire;
 mod clocks;
 mod extend;
+mod fail_open;
 mod nodes;
 mod queue;
 mod random;
@@ -25,6 +26,7 @@ mod release;
 mod reports;
 mod sets;
 mod shared;
+mod surveys;
 mod tickets;
 mod wait;
 
