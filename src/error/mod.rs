@@ -238,7 +238,10 @@ pub enum ReleaseError {
 fn confirmations(confirmed: usize, needed: usize, nodes: usize) -> String {
     match nodes {
         1 => "the server failed or did not answer".to_owned(),
-        _ => format!("{confirmed} of {nodes} nodes carried it out, {needed} are needed"),
+        // The verdict does not wait for the healthy nodes, once they are too few.
+        _ => format!(
+            "too many nodes failed or did not answer; {confirmed} of {nodes} have confirmed it so far, and {needed} are needed"
+        ),
     }
 }
 

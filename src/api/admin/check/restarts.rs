@@ -116,7 +116,7 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
             format!(
                 "a restart costs no vote, unless the node comes back empty: then it waits for {delay}"
             ),
-            "after a crash, or with a stale or restored file, start the node empty or keep it down for that long".to_owned(),
+            "a crashed node, or one with a stale or restored file, may lack locks: start it empty or keep it down for that long".to_owned(),
         ),
         (RestartGuard::Auto, true) => (
             waits,
