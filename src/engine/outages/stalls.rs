@@ -108,6 +108,8 @@ fn is_served(entry: &LockEntry, since: Instant) -> bool {
     let was_refused = entry.refusal.as_deref().map(Refusal::why) == Some(Shortfall::Contended);
     let has_holder = match entry.state {
         State::Held(_) => true,
+        // The client awaits a holder's release, even if it has discarded the refusal after a pause.
+        State::Waiting(sleep) if sleep.listens() => true,
         // A round is scheduled because the holder may have left.
         State::Ready => false,
         _ => was_refused,

@@ -126,6 +126,24 @@ fn pauses_of_the_client_are_no_stall() {
     assert!(done(&world, &call).is_locked);
 }
 
+/// A caller that arrives in the pause makes the client forget the refusal that it reads afterwards.
+#[test]
+fn holder_that_was_shown_during_a_pause_is_no_stall() {
+    for before_pause in 1..15 {
+        let world = world(3);
+        let (guard, me) = (acquire(&world, &process(&world, TTL)), process(&world, TTL));
+        let first = start(&world, &me, &me.1.lock(JOB), ms(1));
+        run(&world, ms(before_pause));
+        world.freeze(me.0, ms(1_000));
+        let second = start(&world, &me, &me.1.lock(JOB), ms(1));
+        run(&world, 3 * STALL);
+        drop(guard);
+        for call in [first, second] {
+            assert!(done(&world, &call).is_locked, "{before_pause} ms");
+        }
+    }
+}
+
 /// Makes `count` calls at once on a node that grants about 2,500 locks a second, and returns their errors.
 fn locked_burst(count: u32, wait: Duration) -> Vec<AcquireError> {
     let world = World::new(1, 1, false);
