@@ -1,7 +1,7 @@
 //! Carries requests from the engine to the channel, keeping the requests for each lock in order (P2).
 
-use super::Connection;
 use super::channel::Channel;
+use super::{Activity, Connection};
 use crate::clock::Instant;
 use crate::proto::{Event, Fault, FaultKind, Op, PendingRelease, Reply, Request, RequestId};
 
@@ -27,7 +27,8 @@ impl Connection {
         // extension is retried until its deadline anyway.
         let is_awaited = match &op {
             Op::Grant { .. } | Op::Release { .. } => true,
-            Op::Admin(admin_op) => !admin_op.is_report(),
+            // Otherwise an idle client's lost report would make the node look silent to the next try.
+            Op::Admin(admin_op) => !admin_op.is_report() || self.activity == Activity::Idle,
             _ => false,
         };
         if !matches!(op, Op::Extend { .. }) {

@@ -59,3 +59,19 @@ fn ticket_attaches() {
     let guard = first_call(|client, ticket| async move { client.attach(&ticket).await });
     assert_eq!(guard.unwrap().resource(), JOB.as_bytes());
 }
+
+/// The client reports a node that is down every few seconds, so a report may be the first request that is lost.
+#[test]
+fn try_behind_a_lost_report_is_granted() {
+    for delay in (1_000..9_000).step_by(200) {
+        let world = world(3);
+        let me = process(&world, ms(10_000));
+        world.server(0).kill();
+        run(&world, ms(3_000));
+        (1..3).for_each(|node| world.link(me.0, node).silence());
+        run(&world, ms(delay));
+        let call = world.spawn(me.0, me.1.lock(JOB).try_acquire());
+        let outcome = finish(&world, &call, ms(3_000));
+        assert!(outcome.is_ok(), "after {delay} ms: {outcome:?}");
+    }
+}
