@@ -192,6 +192,11 @@ impl Nodes {
         self.select(|node| matches!(node.link, ConnectionState::Ready | ConnectionState::Silent))
     }
 
+    /// The nodes that are not ready yet, and have not failed either.
+    pub(super) fn in_handshake(&self) -> NodeSet {
+        self.select(|node| matches!(node.link, ConnectionState::Connecting(None)))
+    }
+
     /// The nodes that requests are sent to.
     pub(super) fn usable(&self, now: Instant) -> NodeSet {
         let is_usable = |node: &usize| self.skip_reason(*node, now).is_none();
@@ -263,8 +268,7 @@ impl Nodes {
                 .take_if(|until| until.since(since) < self.node_timeout);
         }
         let until = *self.starting_until.get_or_insert(now.after(patience));
-        let is_on_first_try = |node: &Node| matches!(node.link, ConnectionState::Connecting(None));
-        if now >= until || self.select(is_on_first_try).is_empty() {
+        if now >= until || self.in_handshake().is_empty() {
             (self.starting_since, self.starting_until) = (None, None);
         }
         self.starting_since.is_none()

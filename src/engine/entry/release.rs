@@ -84,8 +84,11 @@ impl ReleaseRound {
         // The release goes to every connected node, and to each disconnected node that may have the key.
         let targets = lease.touched_nodes().or(common.nodes.connected());
         let owner = lease.secret().owner;
+        // A new client may release before a distant node has connected. That node has neither failed nor got the key.
+        let absent = common.nodes.in_handshake().minus(targets);
         ReleaseRound {
-            failed: common.quorum.all().minus(targets),
+            absent,
+            failed: common.quorum.all().minus(targets).minus(absent),
             subject: if lease.is_attached() {
                 Subject::AttachedLease
             } else {

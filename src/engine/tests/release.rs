@@ -203,3 +203,26 @@ fn release_answered_after_expiry_reports_no_loss() {
     scene.answer(&releases[..2], |_, _| gone.clone());
     assert_eq!(released.try_recv(), Ok(Ok(())));
 }
+
+#[test]
+fn node_that_is_still_connecting_does_not_fail_a_release() {
+    for (failing, is_confirmed) in [(1, true), (2, false)] {
+        let mut scene = Scene::unconnected();
+        (0..2).for_each(|node| scene.connect(node));
+        let mut granted = scene.acquire(Wait::Forever);
+        scene.serve(took);
+        let claim = granted.try_recv().unwrap().unwrap().claim;
+        let (reply, mut outcome) = oneshot::channel();
+        let (hold, reply) = (claim.id, Some(reply));
+        claim.end(Command::Release { hold, reply });
+        scene.step();
+        scene.serve(|node, op| {
+            if node < failing {
+                lost(node, op)
+            } else {
+                took(node, op)
+            }
+        });
+        assert_eq!(outcome.try_recv().unwrap().is_ok(), is_confirmed);
+    }
+}
