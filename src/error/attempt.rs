@@ -7,9 +7,11 @@ use std::time::Duration;
 use super::{AcquireError, Failures, Overload, WaitLimit};
 use crate::proto::{Cause, Fault, FaultKind};
 
+const PROMISED: &str = "reserved for the next waiting client";
+
 /// Details of a failed acquisition, including each node's answer in the last round.
 ///
-/// Its message groups the nodes by cause. [`Attempt::votes`] has the details of each node.
+/// Its message says what was in the way, and groups failed nodes by cause. [`Attempt::votes`] has the details of each node.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -135,54 +137,108 @@ impl Attempt {
         self.votes.iter().filter(|vote| wanted(&vote.vote)).count()
     }
 
-    fn write_limit(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.limit {
-            Some(limit) => write!(f, " (limit: {limit})"),
-            None => Ok(()),
+    /// Says when the call gave up, and at which limit.
+    fn write_ending(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let waited = self.waited;
+        match (self.headline, self.limit) {
+            (Headline::Rejected | Headline::Over, _) => Ok(()),
+            (Headline::Contended | Headline::Occupied, None) => f.write_str("; try again later"),
+            // A set, a semaphore and a caller without a quorum may spend the time of their attempts in fewer rounds.
+            (_, Some(limit @ WaitLimit::Attempts(tries @ 2..))) if self.rounds >= tries => {
+                write!(f, "; gave up after {tries} tries in {waited:.1?} ({limit})")
+            }
+            (_, Some(limit)) if waited.is_zero() => write!(f, "; gave up at once ({limit})"),
+            (_, Some(limit)) => write!(f, "; gave up after {waited:.1?} ({limit})"),
+            (_, None) if waited.is_zero() => Ok(()),
+            (_, None) => write!(f, "; gave up after {waited:.1?}"),
         }
+    }
+
+    /// On how many nodes a holder's key was in the way.
+    fn held(&self) -> usize {
+        self.count(|vote| {
+            matches!(
+                vote,
+                Vote::Held { .. } | Vote::Shared { .. } | Vote::Reserved { .. }
+            )
+        })
+    }
+
+    fn promised(&self) -> usize {
+        self.count(|vote| matches!(vote, Vote::Promised { .. }))
+    }
+
+    /// What was in the way on the nodes that refused. An owner need not be another client: this client may have
+    /// detached the lease, or left it in place for `at_least`.
+    fn obstacle(&self) -> Option<&'static str> {
+        if self.count(|vote| matches!(vote, Vote::Reserved { .. })) > 0 {
+            Some("held by shared holders, and reserved for a waiting writer")
+        } else if self.count(|vote| matches!(vote, Vote::Shared { .. })) > 0 {
+            Some("held by shared holders")
+        } else if self.held() > 0 {
+            Some("held by another owner")
+        } else {
+            (self.promised() > 0).then_some(PROMISED)
+        }
+    }
+
+    /// Says what kept the lock from the caller. The votes are counted only if they differ.
+    fn write_contention(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let alike = self.held().max(self.promised());
+        let is_unanimous = alike == self.count(|vote| *vote != Vote::NotWaitedFor);
+        // Beside a grant, the other keys may belong to several contenders, of which none has a quorum.
+        let has_holder = self.held() >= self.needed && self.granted() == 0;
+        let obstacle = if self.held_here {
+            Some("already held by this client")
+        } else {
+            self.obstacle().filter(|_| is_unanimous || has_holder)
+        };
+        let name = Printable(&self.resource);
+        write!(
+            f,
+            "lock {name} is {}",
+            obstacle.unwrap_or("held or contended")
+        )?;
+        if !is_unanimous {
+            self.write_votes(obstacle.is_none(), f)?;
+        }
+        self.write_ending(f)
     }
 
     fn write_only_vote(&self, only: &NodeVote, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let said = match &only.vote {
-            Vote::Held { .. } if !self.held_here => "held by another owner".to_owned(),
-            Vote::Shared { .. } if !self.held_here => "held by shared holders".to_owned(),
-            Vote::Reserved { .. } => {
-                "held by shared holders, and reserved for a waiting writer".to_owned()
-            }
-            Vote::Promised { .. } => "reserved for the next waiting client".to_owned(),
             Vote::Granted if self.headline == Headline::Unavailable => {
-                "granted, but without a fencing token".to_owned()
+                Some("granted, but without a fencing token")
             }
-            _ => return Ok(()),
+            _ => self.obstacle(),
         };
-        write!(f, ": {}: {said}", only.node)
+        said.map_or(Ok(()), |said| write!(f, ": {}: {said}", only.node))
     }
 
-    fn write_votes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = self.votes.len();
-        let needed = self.needed;
-        let granted = self.granted();
-        let shared = self.count(|vote| matches!(vote, Vote::Shared { .. }));
-        let reserved = self.count(|vote| matches!(vote, Vote::Reserved { .. }));
-        let held = self.count(|vote| matches!(vote, Vote::Held { .. })) + shared + reserved;
-        write!(f, ": of {all} nodes (quorum {needed}) {granted} granted, ")?;
-        let by = match self.held_here {
-            true => "",
-            false if reserved > 0 => " by shared holders, and reserved for a waiting writer",
-            false if shared > 0 => " by shared holders",
-            false => " by another owner",
-        };
-        let promised = self.count(|vote| matches!(vote, Vote::Promised { .. }));
-        if held > 0 || promised == 0 {
-            write!(f, "{held} held{by}, ")?;
+    fn write_votes(&self, names_holder: bool, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let failures = self.failures();
+        if failures.missing() > 0 {
+            return write!(f, ": {failures}");
         }
-        if promised > 0 {
-            write!(f, "{promised} reserved for the next waiting client, ")?;
+        if let [only] = &self.votes[..] {
+            return self.write_only_vote(only, f);
         }
-        if let absent @ 1.. = self.count(|vote| matches!(vote, Vote::Absent)) {
-            write!(f, "{absent} without the key, ")?;
+        let (all, needed, granted) = (self.votes.len(), self.needed, self.granted());
+        write!(f, ": of {all} nodes (quorum {needed}) {granted} granted")?;
+        let held = self.obstacle().filter(|_| names_holder).unwrap_or("held");
+        for (count, said) in [
+            (self.held(), held),
+            (self.promised(), PROMISED),
+            (self.count(|vote| *vote == Vote::Absent), "without the key"),
+        ] {
+            if count > 0 {
+                write!(f, ", {count} {said}")?;
+            }
         }
-        self.failures().write_groups("", f)?;
+        if self.count(|vote| vote.fault().is_some()) > 0 {
+            f.write_str(", ")?;
+            failures.write_groups("", f)?;
+        }
         if self.headline == Headline::Unavailable && granted >= needed {
             f.write_str("; ")?;
             if self.count(|vote| vote.fault() == Some(FaultKind::Timeout)) > 0 {
@@ -201,16 +257,18 @@ impl fmt::Display for Attempt {
         let only = self.votes.first().filter(|_| self.votes.len() == 1);
         let failures = self.failures();
         if let (Headline::Unavailable, Some(countdown)) = (self.headline, failures.countdown()) {
-            write!(f, "{countdown}: {failures}; lock {name}")?;
-            return self.write_limit(f);
+            // The time waited is left out, since it could be mistaken for the time left.
+            write!(f, "{countdown}: {failures}; ")?;
+            return match self.limit {
+                Some(limit) => write!(f, "gave up on {name} ({limit})"),
+                None => write!(f, "lock {name}"),
+            };
         }
         match self.headline {
             Headline::Unavailable if only.is_some() => write!(f, "lock {name} is unavailable")?,
             Headline::Rejected if only.is_some() => write!(f, "the server rejects lock {name}")?,
-            Headline::Contended | Headline::Over if self.held_here => {
-                write!(f, "lock {name} is already held by this client")?;
-            }
-            Headline::Contended => write!(f, "lock {name} is held or contended")?,
+            Headline::Contended => return self.write_contention(f),
+            Headline::Over if self.held_here => return self.write_contention(f),
             Headline::Unavailable => write!(f, "no quorum for lock {name}")?,
             Headline::Rejected => write!(f, "the nodes reject lock {name}")?,
             Headline::Over => write!(f, "the lease on {name} has ended")?,
@@ -224,7 +282,7 @@ impl fmt::Display for Attempt {
                     f,
                     "lock {name} is in use by another fail-open caller of this client"
                 )?;
-                return self.write_limit(f);
+                return self.write_ending(f);
             }
             Headline::NotJoined => {
                 write!(f, "lock {name} was lost before its set was complete")?;
@@ -234,18 +292,8 @@ impl fmt::Display for Attempt {
         if self.votes.is_empty() {
             return f.write_str(": it expired before the caller was woken");
         }
-        match only {
-            _ if failures.missing() > 0 => write!(f, ": {failures}")?,
-            Some(vote) => self.write_only_vote(vote, f)?,
-            None => self.write_votes(f)?,
-        }
-        let plural = if self.rounds == 1 { "" } else { "s" };
-        write!(f, "; {} round{plural}", self.rounds)?;
-        // The duration is zero if no request could be sent, and is then omitted.
-        if !self.waited.is_zero() {
-            write!(f, " in {:.1?}", self.waited)?;
-        }
-        self.write_limit(f)
+        self.write_votes(!self.held_here, f)?;
+        self.write_ending(f)
     }
 }
 
@@ -411,8 +459,80 @@ mod tests {
         assert_eq!(
             text,
             "lock \"nightly\" is held or contended: of 5 nodes (quorum 3) 2 granted, 2 held by \
-             another owner, 1 failed (n3:6379: connection refused); 4 rounds in 2.0s"
+             another owner, 1 failed (n3:6379: connection refused); try again later"
         );
+    }
+
+    #[test]
+    fn unanimous_refusal_counts_no_votes() {
+        let left = None;
+        for (vote, state) in [
+            (Vote::Held { left }, "held by another owner"),
+            (Vote::Shared { left }, "held by shared holders"),
+            (
+                Vote::Reserved { left },
+                "held by shared holders, and reserved for a waiting writer",
+            ),
+            (
+                Vote::Promised { left },
+                "reserved for the next waiting client",
+            ),
+            (Vote::NotWaitedFor, "held or contended"),
+        ] {
+            let of_five = [vec![vote.clone(); 3], vec![Vote::NotWaitedFor; 2]].concat();
+            for votes in [of_five, vec![vote]] {
+                let text = attempt(Headline::Contended, votes).to_string();
+                assert_eq!(
+                    text,
+                    format!("lock \"nightly\" is {state}; try again later")
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn holder_is_named_beside_failures_but_not_beside_grants() {
+        let text = |others| {
+            let votes = [vec![Vote::Held { left: None }; 3], vec![others; 2]].concat();
+            attempt(Headline::Contended, votes).to_string()
+        };
+        assert_eq!(
+            text(Vote::Failed(FaultKind::Timeout.into())),
+            "lock \"nightly\" is held by another owner: of 5 nodes (quorum 3) 0 granted, 3 held, \
+             2 failed (n4:6379: timed out; likewise n5:6379); try again later"
+        );
+        assert_eq!(
+            text(Vote::Granted),
+            "lock \"nightly\" is held or contended: of 5 nodes (quorum 3) 2 granted, 3 held by another owner; \
+             try again later"
+        );
+    }
+
+    #[test]
+    fn only_tries_that_were_made_are_counted() {
+        let mut attempt = attempt(Headline::Contended, vec![Vote::Held { left: None }; 5]);
+        attempt.held_here = true;
+        for (limit, ending) in [
+            (
+                WaitLimit::Attempts(4),
+                "4 tries in 2.0s (retry.attempts = 4)",
+            ),
+            (WaitLimit::Attempts(5), "2.0s (retry.attempts = 5)"),
+            (WaitLimit::Time(Duration::from_secs(2)), "2.0s (wait = 2s)"),
+        ] {
+            attempt.limit = Some(limit);
+            let start = "lock \"nightly\" is already held by this client; gave up after";
+            assert_eq!(attempt.to_string(), format!("{start} {ending}"));
+        }
+    }
+
+    #[test]
+    fn protected_mode_is_not_blamed_on_the_credentials() {
+        let text = |fault| attempt(Headline::Rejected, vec![Vote::Failed(fault); 5]).to_string();
+        let fault = Fault::from(FaultKind::Auth);
+        assert!(text(fault.clone()).ends_with("correct the credentials"));
+        let text = text(fault.caused_by(Cause::ProtectedMode));
+        assert!(text.contains("a password (ACL SETUSER)"), "{text}");
     }
 
     #[test]
@@ -420,7 +540,7 @@ mod tests {
         let refused = Vote::Failed(FaultKind::ConnectionRefused.into());
         assert_eq!(
             attempt(Headline::Unavailable, vec![refused]).to_string(),
-            "lock \"nightly\" is unavailable: n1:6379: connection refused; start what is down; 4 rounds in 2.0s"
+            "lock \"nightly\" is unavailable: n1:6379: connection refused; start what is down; gave up after 2.0s"
         );
     }
 

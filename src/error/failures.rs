@@ -200,10 +200,10 @@ fn predicate(why: NoVote) -> String {
     text.to_owned()
 }
 
-/// A remedy that is right for every store. `check` knows the store, and has more precise ones.
+/// The remedy for the cause, or else one that is right for every store. `check` knows the store, and has more precise ones.
 fn repair(fault: &Fault) -> Option<&'static str> {
     use FaultKind::*;
-    if let Some(remedy) = fault.announcement_remedy() {
+    if let Some(remedy) = fault.announcement_remedy().or(fault.redis_remedy()) {
         return Some(remedy);
     }
     Some(match fault.kind() {

@@ -1,7 +1,7 @@
 //! The errors of the calls that use a ticket without a guard.
 
 use super::{AcquireError, AttachError, Attempt, confirmations};
-use crate::proto::NodeStatus;
+use crate::proto::{Fault, NodeStatus};
 
 /// Why [`Client::renew_ticket`](crate::Client::renew_ticket) failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -49,6 +49,9 @@ pub enum ReleaseTicketError {
 }
 
 fn failing(nodes: &[NodeStatus]) -> String {
-    let failing = nodes.iter().filter(|node| node.state.why().is_some());
-    failing.map(|node| format!("; {node}")).collect()
+    let faults = nodes
+        .iter()
+        .filter_map(|node| Some((node.name(), node.state.why()?)));
+    let causes = Fault::describe_all(faults);
+    causes.iter().flat_map(|cause| ["; ", cause]).collect()
 }

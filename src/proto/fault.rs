@@ -266,6 +266,38 @@ impl Fault {
         self.cause.as_deref()
     }
 
+    /// The remedy for a cause that only Redis has. Errors and `check` give the same advice for it.
+    pub(crate) fn redis_remedy(&self) -> Option<&'static str> {
+        Some(match self.known_cause()? {
+            Cause::ProtectedMode => {
+                "give the user default a password (ACL SETUSER): until then protected mode refuses other machines"
+            }
+            Cause::TooManyClients => "raise maxclients, or close other connections",
+            Cause::TooFewReplicas => "start its replicas, or lower min-replicas-to-write",
+            Cause::NoSuchDatabase => "correct the database number in its URL",
+            Cause::SlotMigrating => {
+                "wait for the migration, or finish it with redis-cli --cluster fix"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Describes each distinct fault of these nodes once, as in "a: connection refused; likewise b, c".
+    #[doc(hidden)]
+    pub fn describe_all<'a>(faults: impl IntoIterator<Item = (&'a str, &'a Fault)>) -> Vec<String> {
+        let describe = |(node, fault): (&'a str, &Fault)| (node, fault.to_string());
+        let mut rest: Vec<_> = faults.into_iter().map(describe).collect();
+        let mut texts = Vec::new();
+        while !rest.is_empty() {
+            let (first, fault) = rest.remove(0);
+            let alike = rest.extract_if(.., |(_, other)| *other == fault);
+            let names: Vec<_> = alike.map(|(node, _)| node).collect();
+            let link = if names.is_empty() { "" } else { "; likewise " };
+            texts.push(format!("{first}: {fault}{link}{}", names.join(", ")));
+        }
+        texts
+    }
+
     /// Says at which server the fault occurred.
     pub(crate) fn at(self, server: Source) -> Self {
         let server = Some(Arc::new(server));
@@ -383,6 +415,16 @@ impl std::error::Error for Fault {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_fault_is_described_once() {
+        let (slow, busy) = (FaultKind::Timeout.into(), FaultKind::Busy.into());
+        let faults = [("a", &slow), ("b", &busy), ("c", &slow), ("d", &slow)];
+        assert_eq!(
+            Fault::describe_all(faults),
+            ["a: timed out; likewise c, d", "b: busy"]
+        );
+    }
 
     #[test]
     fn tls_guesses_are_dropped_from_quoted_faults() {

@@ -32,7 +32,7 @@ fn restarted_majority_leads_with_the_time_left() {
     assert_eq!(
         refusal(&world, ms(30_000)).to_string(),
         "no locks for another 32 s: 3 of 5 nodes restarted; wait for any forgotten locks to expire \
-         (restart_guard); lock \"job\" (limit: wait = 30s)"
+         (restart_guard); gave up on \"job\" (wait = 30s)"
     );
 }
 

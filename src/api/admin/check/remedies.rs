@@ -23,21 +23,9 @@ fn for_any(fault: &Fault) -> &'static str {
 }
 
 pub(super) fn for_redis(fault: &Fault) -> &'static str {
-    match fault.known_cause() {
-        Some(Cause::ProtectedMode) => {
-            "give its user default a password (ACL SETUSER): until then it refuses other machines"
-        }
-        Some(Cause::TooManyClients) => "raise maxclients, or close other connections",
-        Some(Cause::TooFewReplicas) => "start its replicas, or lower min-replicas-to-write",
-        Some(Cause::NoSuchDatabase) => "correct the database number in its URL",
-        Some(Cause::SlotMigrating) => {
-            "wait for the migration, or finish it with redis-cli --cluster fix"
-        }
-        _ => for_redis_by_kind(fault),
+    if let Some(remedy) = fault.redis_remedy() {
+        return remedy;
     }
-}
-
-fn for_redis_by_kind(fault: &Fault) -> &'static str {
     match fault.kind() {
         FaultKind::Auth => "correct the user name or the password of this node",
         FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER",

@@ -46,7 +46,7 @@ async fn lock_held_by_another_client_is_reported_as_contended() {
     let error = error.expect_err("somebody holds it");
     assert!(matches!(error, AcquireError::Contended(_)), "{error}");
     assert!(error.is_retryable());
-    assert_readable(&error, "lock \"job\" is held or contended", &tokens);
+    assert_readable(&error, "lock \"job\" is held", &tokens);
     assert!(said(&error).contains(&Said::Held), "{error}");
     for vote in last_round(&error).votes() {
         if let Vote::Held { left } = vote.vote {
@@ -75,8 +75,11 @@ async fn timed_out_wait_reports_rounds_and_duration() {
         assert!(wait < 3_000 * MS, "{error}");
     };
     let round = last_round(&error);
-    let rounds = format!("{} rounds in ", round.rounds());
-    assert!(error.to_string().contains(&rounds), "{error}");
+    let expected = format!(
+        "lock \"job\" is held by another owner; gave up after {:.1?} (wait = {wait:?})",
+        round.waited()
+    );
+    assert_eq!(error.to_string(), expected);
 }
 
 #[tokio::test]
