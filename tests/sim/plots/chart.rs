@@ -27,6 +27,7 @@ const LEFT: f64 = 64.0;
 const RIGHT: f64 = 570.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 304.0;
+const NAME_HEIGHT: f64 = 16.0;
 
 const STYLE: &str = "<style>
   text { font: 13px system-ui, sans-serif; fill: #1f2328; }
@@ -96,8 +97,6 @@ impl Chart {
             f64::midpoint(TOP, BOTTOM),
             self.y
         );
-        let mut names = self.names(y);
-        names.sort_by(|one, other| one.0.total_cmp(&other.0));
         for (index, line) in self.lines.iter().enumerate() {
             let points = line
                 .points
@@ -116,11 +115,7 @@ impl Chart {
                 points.join(" ")
             );
         }
-        let mut free = 0.0;
-        for (at, index) in names {
-            // Move a name down if it would overlap the previous one.
-            let at = f64::max(at, free);
-            free = at + 16.0;
+        for (at, index) in spread(self.names(y)) {
             let name = &self.lines[index].name;
             let (left, base) = (RIGHT + 8.0, at + 4.0);
             let _ = writeln!(
@@ -139,6 +134,19 @@ impl Chart {
     }
 }
 
+/// Moves the names apart so that none overlaps another, or the ticks below the plot area.
+fn spread(mut names: Vec<(f64, usize)>) -> Vec<(f64, usize)> {
+    names.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut highest = 0.0;
+    let mut lowest = BOTTOM - NAME_HEIGHT * (names.len() as f64 - 1.0);
+    for (at, _) in &mut names {
+        *at = at.max(highest).min(lowest);
+        highest = *at + NAME_HEIGHT;
+        lowest += NAME_HEIGHT;
+    }
+    names
+}
+
 fn marks(most: f64, step: f64) -> Vec<f64> {
     let count = (most / step).round() as u32;
     let tidy = |value: f64| (value * 1e6).round() / 1e6;
@@ -150,4 +158,11 @@ fn marks(most: f64, step: f64) -> Vec<f64> {
 fn chart_axes_have_ticks_at_round_numbers() {
     assert_eq!([10.0, 16.0, 100.0, 3.0].map(step), [2.0, 2.0, 20.0, 0.5]);
     assert_eq!(marks(3.0, 0.5).last(), Some(&3.0));
+}
+
+#[test]
+fn chart_names_avoid_each_other_and_the_ticks() {
+    let names = spread(vec![(BOTTOM, 0), (BOTTOM, 1), (TOP, 2), (TOP, 3)]);
+    let (second, third) = (TOP + NAME_HEIGHT, BOTTOM - NAME_HEIGHT);
+    assert_eq!(names, [(TOP, 2), (second, 3), (third, 0), (BOTTOM, 1)]);
 }
