@@ -1,8 +1,11 @@
-//! Distributed locks with fencing tokens: Redlock on independent Redis or Valkey servers, and the same lock on
-//! Sentinel, Cluster, PostgreSQL, etcd or ZooKeeper.
+//! Redlock for Rust services. It is made for *efficiency locks*, which keep several hosts from doing the same work.
 //!
-//! On independent servers, called nodes here, a lock is yours when a majority has granted it. So a
-//! minority of them may be down, hang or lose their data. The URL selects the store: see [`Node`].
+//! A lock is yours when a majority of independent Redis or Valkey servers, called nodes, has granted it. So a minority
+//! of them may be down, hang or lose their data. If a majority fails, [`Lock::fail_open`] lets your work go on without
+//! the lock.
+//!
+//! The same API works on one node, Sentinel, Redis Cluster, PostgreSQL, etcd and ZooKeeper. The URL selects the store:
+//! see [`Node`].
 //!
 //! # Usage
 //!
@@ -22,6 +25,21 @@
 //! // Do the work. Before each step that matters:
 //! assert!(guard.is_held());
 //! drop(guard); // Releases the lock.
+//! # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+//! # }
+//! ```
+//!
+//! # Working through an outage
+//!
+//! If a lock only saves duplicate work, let it *fail open*. When most nodes are down or too slow, the work then runs
+//! without the lock, possibly on several hosts at once. Call [`Lock::fail_open`] after the lock's other options:
+//!
+//! ```
+//! # #[cfg(feature = "test-util")] {
+//! # futures::executor::block_on(async {
+//! # let client = quorumlock::Client::in_memory(3);
+//! let lock = client.lock("prices").wait(std::time::Duration::from_secs(2)).fail_open();
+//! lock.run(async |held| println!("refreshing, locked: {}", held.is_some())).await?;
 //! # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 //! # }
 //! ```
@@ -53,7 +71,7 @@
 //!
 //! [`Lock::acquire`] waits for up to 30 seconds by default, so set a shorter [`Lock::wait`] in a request handler.
 //! [`Lock::try_run`] skips its work instead of waiting, and [`Lock::try_acquire`] fails. The error says whether the
-//! lock is held or the nodes are failing, with the answer of every node:
+//! lock is held or the nodes are failing, and its fields have the answer of every node:
 //!
 //! ```
 //! # #[cfg(feature = "test-util")] {

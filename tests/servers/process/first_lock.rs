@@ -1,6 +1,6 @@
 //! A new user's experiments with the README's program: it soon has its lock, or says why not and until when.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::{LazyLock, mpsc};
@@ -12,36 +12,61 @@ use support::{Cluster, Reply, Server, ServerClock, eventually, spawn_tied};
 
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| super::examples::program("first_lock"));
 
+const PATIENCE: Duration = Duration::from_secs(30);
+
 /// A run of the program, which is killed on drop.
-struct Run(Child, mpsc::Receiver<String>);
+struct Run {
+    child: Child,
+    /// What the program prints itself.
+    lines: mpsc::Receiver<String>,
+    log: mpsc::Receiver<String>,
+}
 
 impl Run {
     fn start(nodes: &Cluster) -> Run {
         let mut command = Command::new(&*PROGRAM);
         command
             .env("QUORUMLOCK_NODES", nodes.urls().join(","))
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = spawn_tied(command).unwrap();
-        let output = BufReader::new(child.stdout.take().unwrap());
-        let (sender, lines) = mpsc::channel();
+        let (stdout, stderr) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
+        let output = BufReader::new(stdout.chain(stderr));
+        let ((to_lines, lines), (to_log, log)) = (mpsc::channel(), mpsc::channel());
         thread::spawn(move || {
-            output
-                .lines()
-                .map_while(Result::ok)
-                .try_for_each(|line| sender.send(line))
+            output.lines().map_while(Result::ok).try_for_each(|line| {
+                if line.contains(" WARN") || line.contains(" INFO") {
+                    to_log.send(line)
+                } else {
+                    to_lines.send(line)
+                }
+            })
         });
-        Run(child, lines)
+        let run = Run { child, lines, log };
+        run.assert_prints("Asking for the lock");
+        run
+    }
+
+    #[track_caller]
+    fn assert_prints(&self, start: &str) {
+        let line = self.lines.recv_timeout(PATIENCE).unwrap();
+        assert!(line.starts_with(start), "{line}");
+    }
+
+    #[track_caller]
+    fn assert_logs(&self, text: &str) {
+        while !self.log.recv_timeout(PATIENCE).expect(text).contains(text) {}
     }
 
     #[track_caller]
     fn assert_locks(&self) {
-        let line = self.1.recv_timeout(Duration::from_secs(3)).unwrap();
+        let line = self.lines.recv_timeout(Duration::from_secs(3)).unwrap();
         assert!(line.starts_with("Locked"), "{line}");
     }
 
     #[track_caller]
     fn assert_explains(&self, cause: &str) {
-        let line = self.1.recv_timeout(Duration::from_secs(2)).unwrap();
+        let line = self.lines.recv_timeout(Duration::from_secs(2)).unwrap();
         assert!(line.starts_with("Waiting: no locks for another "), "{line}");
         assert!(line.contains(cause) && line.len() <= 220, "{line}");
     }
@@ -49,8 +74,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -67,7 +92,7 @@ fn used_nodes() -> Cluster {
     let nodes = new_nodes();
     let mut first = Run::start(&nodes);
     first.assert_locks();
-    assert!(first.0.wait().unwrap().success());
+    assert!(first.child.wait().unwrap().success());
     nodes
 }
 
@@ -84,6 +109,27 @@ fn example_is_the_readmes_program() {
         code(include_str!("../../../README.md")),
         code(include_str!("../../../examples/first_lock.rs"))
     );
+}
+
+#[test]
+fn shows_nodes_that_go_down_and_come_back() {
+    let nodes = new_nodes();
+    let run = Run::start(&nodes);
+    run.assert_locks();
+    nodes[0].kill();
+    run.assert_logs("the node is down");
+    nodes[0].restart();
+    run.assert_logs("the node is back");
+    run.assert_prints("Released");
+}
+
+#[test]
+fn explains_a_lost_majority() {
+    let nodes = new_nodes();
+    let run = Run::start(&nodes);
+    run.assert_locks();
+    nodes.iter().take(3).for_each(Server::kill);
+    run.assert_prints("Error: the lock was lost");
 }
 
 /// To the nodes, `docker compose restart` is the same as `down` and `up`.
@@ -161,12 +207,12 @@ fn two_programs_take_turns_under_stepping_clocks() {
     for step in 1..=6 {
         thread::sleep(Duration::from_secs(2));
         // The first program works for 15 s.
-        assert!(step > 3 || second.1.try_recv().is_err(), "two holders");
+        assert!(step > 3 || second.lines.try_recv().is_err(), "two holders");
         clock.set_ahead(Duration::from_millis(400) * step);
         thread::sleep(Duration::from_secs(3));
     }
     second.assert_locks();
     for mut run in [first, second] {
-        assert!(run.0.wait().unwrap().success());
+        assert!(run.child.wait().unwrap().success());
     }
 }
