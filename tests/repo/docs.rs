@@ -249,7 +249,7 @@ fn no_program_fails_for_every_release_error() {
     }
 }
 
-/// Every TOML block in the documentation is a valid configuration.
+/// Every TOML block in the documentation is a valid configuration, or a valid addition to a list of nodes.
 #[cfg(all(feature = "serde", feature = "tls"))]
 #[test]
 fn documented_configurations_are_valid() {
@@ -258,7 +258,12 @@ fn documented_configurations_are_valid() {
     let readme = (readme.clone(), fs::read_to_string(readme).unwrap());
     for (page, text) in pages().into_iter().chain([readme]) {
         for block in blocks(&text, "toml") {
-            let config = quorumlock::Config::from_toml(block);
+            let nodes = if block.contains("nodes") {
+                ""
+            } else {
+                "nodes = ['redis://a']\n"
+            };
+            let config = quorumlock::Config::from_toml(&format!("{nodes}{block}"));
             let valid = config.and_then(|config| config.validate());
             assert!(valid.is_ok(), "{page:?}: {valid:?}\n{block}");
             shown += 1;
