@@ -1,8 +1,10 @@
-//! The recipes of docs/recipes.md for request handlers and shutdown.
+//! The recipes of docs/recipes.md for request handlers, jobs and shutdown.
 
 mod http_status;
+mod job_outages;
 mod request_timeouts;
 mod run;
+mod run_anyway;
 mod run_to_end;
 mod serve;
 
@@ -27,6 +29,7 @@ fn page_shows_the_tested_code() {
     for file in [
         include_str!("../../../examples/cache/recipe.rs"),
         include_str!("http_status.rs"),
+        include_str!("run_anyway.rs"),
         include_str!("run_to_end.rs"),
         include_str!("serve.rs"),
     ] {
