@@ -4,12 +4,7 @@
 //! that it may have forgotten has ended, which is `restart_delay` after its current data began. Two addresses of one
 //! server share one vote.
 //!
-//! A new set of nodes has forgotten nothing and need not wait, but only a client that reaches (nearly) all nodes can
-//! tell that the set is new. That client writes a founding record, which lists each node's marker (the key that
-//! identifies the node's current data). Later clients let the listed nodes, the founders, vote at once (P27).
-//!
-//! A *new majority* is a majority that looks new while all other nodes are down. It votes after a wait that is shorter
-//! than `restart_delay`, and gets no record.
+//! A new set of nodes has forgotten nothing and need not wait. [`new_set`] decides whether a set is new (P27).
 //!
 //! ```text
 //!  read(node, reading) ─┐                       ┌─► counted(now): the set with a vote
@@ -23,6 +18,8 @@ use std::time::Duration;
 use super::eligibility::{FirstSight, Reason, Reload};
 use super::{NodeSet, Quorum};
 use crate::clock::Instant;
+
+mod new_set;
 
 /// Whether a node that has just started has a vote: the setting `restart_guard`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,17 +90,6 @@ impl NodeIdentity {
     fn founded_at(&self) -> Duration {
         (self.since.saturating_add(self.data_age)).saturating_sub(self.founded)
     }
-}
-
-/// A founding record that the client must write. It lists the markers of the nodes that were accepted as a new set, so
-/// that later clients let those nodes vote at once (P27).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FoundingRecord {
-    /// The nodes that were accepted as a new set. Each of them gets the record.
-    pub(crate) nodes: NodeSet,
-    pub(crate) markers: Arc<[Arc<str>]>,
-    /// Whether the record lists every configured node. Only a complete record may replace an earlier record.
-    pub(crate) complete: bool,
 }
 
 /// Why a node waits for its vote.
@@ -220,11 +206,6 @@ impl Entry {
 /// The margin by which `restart_delay` is assumed to exceed the longest lease.
 const SPARE: Duration = Duration::from_secs(1);
 
-/// The nodes of a new set start, and are first contacted, one after another. They may be a sixth of `restart_delay`
-/// apart, within these bounds. The upper bound keeps nodes that are emptied in turn from passing for a new set.
-const MIN_FOUNDING: Duration = Duration::from_secs(2);
-const MAX_FOUNDING: Duration = Duration::from_secs(10);
-
 /// Tracks which of a client's nodes have a vote.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
@@ -257,13 +238,6 @@ impl Roster {
             next_change: Instant::FAR,
             unrecorded: false,
         }
-    }
-
-    /// Shortens the wait of a new majority so that it covers only `lease`, the client's TTL with its drift allowance,
-    /// and the time that the other nodes of a new set may take to start.
-    pub(crate) fn with_usual_lease(mut self, lease: Duration) -> Self {
-        self.short_wait = lease.max(self.founding_window());
-        self
     }
 
     /// Records the `reading` of a new connection to `node`. Returns whether its process or its data has changed.
@@ -521,32 +495,6 @@ impl Roster {
         entry.is_provisional && !counts_from_start
     }
 
-    /// Whether this client has accepted the set as new, and has not acted on that yet.
-    pub(crate) fn is_founding(&self) -> bool {
-        self.unrecorded
-    }
-
-    /// The founding record that must be written before this client next sets a key, if there is one.
-    pub(crate) fn take_record(&mut self) -> Option<FoundingRecord> {
-        if !std::mem::take(&mut self.unrecorded) {
-            return None;
-        }
-        let accepted = self.entries.iter().enumerate().filter_map(|(node, entry)| {
-            let entry = entry.as_ref()?;
-            (entry.new_from.is_some() && !entry.marker.is_empty()).then_some((node, entry))
-        });
-        let markers = accepted.clone().map(|(_, entry)| Arc::clone(&entry.marker));
-        let markers: Arc<[Arc<str>]> = markers.collect();
-        let has_all = |entry: &Entry| markers.iter().all(|it| entry.founders.contains(it));
-        let lacking = accepted.filter(|(_, entry)| !has_all(entry));
-        let nodes: NodeSet = lacking.map(|(node, _)| node).collect();
-        (!nodes.is_empty()).then(|| FoundingRecord {
-            nodes,
-            complete: markers.len() == self.quorum.nodes(),
-            markers,
-        })
-    }
-
     fn known(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().flatten()
     }
@@ -561,162 +509,9 @@ impl Roster {
         self.entries[..node].iter().position(same)
     }
 
-    /// Withdraws votes that nodes got as members of a new set, if the first reply of `node` shows that they were not
-    /// new. That is the case if `node` is older than those nodes, or if its founding record lists other markers than
-    /// theirs. A loss of data on `node` counts too while the set has no record, as if that reply had come first.
-    fn withdraw_disproved_votes(&mut self, node: usize, now: Instant) {
-        let Some(late) = &self.entries[node] else {
-            return;
-        };
-        let was_used = self.unrecorded && late.reason == Reason::LostData;
-        let disproved = |entry: &Entry| {
-            self.predates(late, entry, now)
-                || self.is_excluded_by_record(entry)
-                || was_used && !self.is_listed(entry)
-        };
-        for node in self.select(disproved).iter() {
-            if let Some(entry) = &mut self.entries[node] {
-                entry.new_from = None;
-            }
-        }
-    }
-
-    /// Under `restart_guard = "auto"`, gives a vote to each node whose current marker is in a founding record. Such a
-    /// node has lost nothing since its set was accepted as new, so it votes however many other nodes are silent (P27).
-    fn accept_founders(&mut self, now: Instant) {
-        // If a record lists a node that this client has seen with different data, the record's writer mistook a used
-        // set for a new one. Then no record is trusted.
-        if (self.known()).any(|entry| entry.changed && self.is_listed(entry)) {
-            return;
-        }
-        let founder = |entry: &Entry| {
-            self.is_listed(entry) && !self.known().any(|other| self.predates(other, entry, now))
-        };
-        self.accept(self.select(founder), now);
-    }
-
-    /// Under `restart_guard = "auto"`, lets an entirely new set vote at once, so that its first user does not wait. A
-    /// set is new if all its nodes were first used at about the same time, and this client has seen none of them with
-    /// different data. In a set of five or more, one node may be missing if it has never answered.
-    fn accept_new_set(&mut self, now: Instant) {
-        if self.known().count() >= self.needed_to_found() && self.looks_new(now) {
-            let founders = self.select(|entry| self.may_be_founder(entry, now));
-            self.unrecorded |= !founders.is_empty();
-            self.accept(founders, now);
-        }
-    }
-
-    /// Under `restart_guard = "auto"`, lets a set vote at once if it has provably never been used. A lease can be
-    /// granted only by a quorum of nodes that have a marker. So if a quorum has never had a marker, no lease exists.
-    /// Another node that had no marker at the same moment has then missed no lease, whatever has happened to its
-    /// server.
-    fn accept_unused_set(&mut self, now: Instant) {
-        let sight = |entry: &Entry| {
-            let (sight, at) = entry.unmarked.filter(|_| !entry.changed)?;
-            (now < at.after(SPARE)).then_some(sight)
-        };
-        let unused = self.select(|entry| sight(entry) == Some(FirstSight::Unused));
-        let is_complete = self.known().count() >= self.needed_to_found();
-        if is_complete
-            && self.quorum.reached_by(unused)
-            && self.known().all(|it| sight(it).is_some())
-        {
-            self.unrecorded = true;
-            self.accept(self.select(|_| true), now);
-        }
-    }
-
-    /// Decides which nodes are in a new majority, and counts the votes again.
-    ///
-    /// Such nodes do not vote at once, because every staggered start or restart of a set passes through this state.
-    /// During the wait the other nodes arrive, running clients report the loss, and leases of the usual length end. A
-    /// founding record would shut out the nodes that are merely late, so none is written.
-    fn review_new_majority(&mut self, now: Instant) {
-        // A reading may be dated after `now`. At the earlier time, an old node would look new and lose its vote.
-        let readings = self.known().map(|entry| entry.read_at);
-        let now = readings.fold(now, Instant::max);
-        let is_new = self.mode.accepts_evidence()
-            && self.select(|_| true).or(self.down) == self.quorum.all()
-            && self.looks_new(now);
-        let members = self.select(|entry| is_new && self.may_be_founder(entry, now));
-        let is_majority = self.quorum.reached_by(members);
-        for (node, entry) in self.entries.iter_mut().enumerate() {
-            if let Some(entry) = entry {
-                entry.is_in_new_majority = is_majority && members.contains(node);
-            }
-        }
-        self.recount(now);
-    }
-
-    fn accept(&mut self, nodes: NodeSet, now: Instant) {
-        for node in nodes.iter() {
-            if let Some(entry) = &mut self.entries[node] {
-                entry.new_from.get_or_insert(now);
-            }
-        }
-    }
-
     fn select(&self, rule: impl Fn(&Entry) -> bool) -> NodeSet {
         let fits = |node: &usize| self.entries[*node].as_ref().is_some_and(&rule);
         self.quorum.all().iter().filter(fits).collect()
-    }
-
-    /// How many nodes must have answered before a set without a founding record is accepted as new.
-    fn needed_to_found(&self) -> usize {
-        self.quorum.nodes() - usize::from(self.quorum.nodes() >= 5)
-    }
-
-    /// Whether every node that has answered dates the set's first use to less than `restart_delay` ago, and no client
-    /// has seen one of them with different data.
-    fn looks_new(&self, now: Instant) -> bool {
-        (self.known()).all(|entry| {
-            now < entry.new_until && !entry.changed && entry.reason != Reason::LostData
-        })
-    }
-
-    /// Whether a node can have been in its set from the start. A node that was founded later may have restarted empty
-    /// while the set was in use. A node whose data is younger than its set may have lost its last writes.
-    fn may_be_founder(&self, entry: &Entry, now: Instant) -> bool {
-        let first = self.known().map(|other| other.new_until).min();
-        entry.whole
-            && entry.new_until <= self.founding(first.unwrap_or(now))
-            && !self.is_excluded_by_record(entry)
-    }
-
-    /// Whether the founding record of any node lists the current marker of `entry`.
-    fn is_listed(&self, entry: &Entry) -> bool {
-        (self.known()).any(|other| other.founders.contains(&entry.marker))
-    }
-
-    /// Whether the node may be an original member of the set that has since lost its data. That is possible if no
-    /// founding record lists its current marker, and some listed marker belongs to none of the nodes that have
-    /// answered.
-    fn is_excluded_by_record(&self, entry: &Entry) -> bool {
-        let mut founders = self.known().flat_map(|other| &other.founders);
-        !self.is_listed(entry)
-            && founders.any(|founder| self.known().all(|other| other.marker != *founder))
-    }
-
-    /// Whether the node `older` shows that the set was in use before the data of `entry` began. Always false for two
-    /// nodes that one founding record lists together.
-    fn predates(&self, older: &Entry, entry: &Entry, now: Instant) -> bool {
-        let latest = match older.new_until <= now {
-            true => now,
-            false => self.founding(older.new_until),
-        };
-        let together = |other: &Entry| {
-            other.founders.contains(&older.marker) && other.founders.contains(&entry.marker)
-        };
-        entry.new_until > latest && !self.known().any(together)
-    }
-
-    /// The latest founding time of a node that belongs to the same new set as a node founded at `first`.
-    fn founding(&self, first: Instant) -> Instant {
-        first.after(self.founding_window())
-    }
-
-    fn founding_window(&self) -> Duration {
-        (self.delay / 6).clamp(MIN_FOUNDING, MAX_FOUNDING)
     }
 
     fn recount(&mut self, now: Instant) {
