@@ -239,10 +239,7 @@ impl Values {
             }
             guard => guard,
         };
-        // A restarted node may have lost a lease of `max_ttl`, and reports its uptime only in whole seconds.
-        let max_ttl = self.max_ttl;
-        let share = drift.allowance(max_ttl).saturating_sub(self.drift_margin);
-        let least = max_ttl + share + Duration::from_secs(1);
+        let least = least_restart_delay(self.max_ttl, drift);
         let whole = Duration::from_secs(least.as_secs() + u64::from(least.subsec_nanos() > 0));
         let delay = self.restart_delay.unwrap_or(whole);
         if guard == RestartGuard::Off || delay >= least {
@@ -317,6 +314,13 @@ pub(crate) fn check_shared(settings: &Settings) -> Result<(), ConfigError> {
     let remedy = "use nodes of Redis or Valkey, or lock without `shared`";
     let error = ConfigError::new("locks in this store cannot be shared", remedy);
     Err(error.of("shared", "true", &Origin::Code))
+}
+
+/// The shortest safe `restart_delay`. A restarted node may have lost a lease of `max_ttl`, which drift can lengthen, and
+/// reports its uptime only in whole seconds. `drift.margin` is no part of the bound.
+pub(super) fn least_restart_delay(max_ttl: Duration, drift: Drift) -> Duration {
+    let margin = drift.allowance(Duration::ZERO);
+    max_ttl + drift.allowance(max_ttl).saturating_sub(margin) + Duration::from_secs(1)
 }
 
 #[cfg(test)]

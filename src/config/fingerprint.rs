@@ -1,9 +1,9 @@
 //! The settings that all clients of one set of locks must agree on, and their digest.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::address::{Location, NodeAddress};
+use super::check::least_restart_delay;
 use super::value::Value;
 use super::{Config, Settings};
 use crate::error::ConfigError;
@@ -88,12 +88,11 @@ impl Settings {
     /// The shared settings as other clients see them, for the nodes with these `names`. Returns `None` for a store that
     /// decides by itself, where neither a list of nodes nor a restart delay matters.
     pub(crate) fn shared(&self, names: &[Arc<str>]) -> Option<SharedSettings> {
-        let drift = self.drift.allowance(self.max_ttl) - self.given.drift_margin;
         (!self.is_store()).then(|| SharedSettings {
             id: self.fingerprint(),
             max_ttl: self.max_ttl,
             drift_factor: self.given.drift_factor,
-            safe_delay: self.max_ttl + drift + Duration::from_secs(1),
+            safe_delay: least_restart_delay(self.max_ttl, self.drift),
             restart_delay: self.restart_delay,
             restart_guard: self.restart_guard.show().replace('"', ""),
             fencing: self.fencing,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::config::check::least_restart_delay;
 use crate::config::table::Values;
 use crate::config::{Settings, show};
 use crate::quorum::{Drift, clock_rate};
@@ -36,8 +37,7 @@ impl Settings {
             return Vec::new();
         };
         // A delay that the user has set does not grow with the factor, and would be refused.
-        let least =
-            self.max_ttl + (drift.allowance(self.max_ttl) - margin) + Duration::from_secs(1);
+        let least = least_restart_delay(self.max_ttl, drift);
         if rate.is_some() && given.restart_delay.is_some_and(|delay| delay < least) {
             lines.push(format!("restart_delay = \"{}s\"", least.as_secs() + 1));
         }
