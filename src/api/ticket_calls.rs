@@ -167,7 +167,8 @@ impl Client {
 
     fn lock_of(&self, ticket: &LeaseTicket) -> Lock {
         let mut lock = self.lock(&ticket.resource).ttl(ticket.ttl);
-        // The holder that detached the lease was allowed its length.
+        // The client that issued the ticket has validated this TTL, and the lease already exists. So this client accepts
+        // a TTL above its own `max_ttl`, even without the setting `long_leases`.
         if ticket.ttl > self.core().settings().max_ttl {
             lock = lock.long_leases(true);
         }

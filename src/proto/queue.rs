@@ -12,8 +12,8 @@ pub(crate) const TURN: Duration = Duration::from_millis(100);
 /// clients are delayed if that client is paused.
 const MAX_TURNS: u64 = 16;
 
-/// How often a queued client tests whether the lock is free, in case all clients ahead of it have
-/// stopped. A free lock must be taken within 2 s: this is the time to notice it, and the rest is for the missed turns.
+/// How often a queued client checks whether the lock is free. No notification reaches it if all clients ahead of it have
+/// stopped. It must still take a free lock within 2 s: one second to notice, and one for their unused turns to expire.
 pub(crate) const PEEK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A caller yields to the clients in the nodes' queue only if it can wait at least this long. Those clients may have

@@ -138,7 +138,8 @@ struct Entry {
     used_at: Instant,
     /// Whether the wait is dated by a restart with the node's own data, instead of by its marker.
     is_reloaded: bool,
-    /// Whether the node has restarted with an append-only file whose data had a vote.
+    /// Whether `restart_guard = "trust-aof"` would let the node vote at once: it has restarted with its append-only
+    /// file, and that data is older than `restart_delay` or is listed in a founding record. Only messages use this.
     has_usable_aof: bool,
     /// The time by which every lease that the node may have forgotten has ended.
     safe_from: Instant,

@@ -154,7 +154,8 @@ impl Node {
         });
     }
 
-    /// Ends all faults and delays of the node. Lost data stays lost.
+    /// Ends the node's faults and delays. Lost data stays lost, and the clock keeps its drift until
+    /// [`Node::run_fast`] is called with zero.
     ///
     /// After [`Node::kill`], this acts like the end of a network outage: the node's grants count at once, with no
     /// restart delay.

@@ -47,8 +47,9 @@ pub(crate) struct History {
     pub(crate) replica_activity: u64,
     /// The process has run `FLUSHALL`, `FLUSHDB` or `SWAPDB`.
     pub(crate) flushed: bool,
-    /// A marker from before this process may have been brought back over newer data: the process has run `SWAPDB`,
-    /// `FLUSHALL`, or `FLUSHDB` and `RESTORE`. `FLUSHDB` alone deletes the marker, unless it was for another database.
+    /// The process may have replaced its data with an older copy, so an old marker does not prove that it still has the
+    /// data from its disk. That is assumed after `SWAPDB`, after `FLUSHALL`, and after `FLUSHDB` with `RESTORE`.
+    /// `FLUSHDB` alone does not count: it either deletes the marker, which clients notice, or empties another database.
     pub(crate) overwritten: bool,
     /// The process was assigned cluster slots that had no owner, instead of reading its slots from `nodes.conf`.
     pub(crate) slots_assigned: bool,

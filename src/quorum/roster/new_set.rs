@@ -133,8 +133,12 @@ impl Roster {
     /// Decides which nodes are in a new majority, and counts the votes again.
     ///
     /// Such nodes do not vote at once, because every staggered start or restart of a set passes through this state.
-    /// During the wait the other nodes arrive, running clients report the loss, and leases of the usual length end. A
-    /// founding record would shut out the nodes that are merely late, so none is written.
+    /// During the wait the other nodes can arrive, and leases of the usual length end. A running client reveals a loss
+    /// of data only if it reaches an empty node first, because the first client writes the marker and later ones keep
+    /// it. A founding record would shut out the nodes that are merely late, so none is written.
+    ///
+    /// The decision is not final. If a down node turns silent, the majority loses its votes again, at most until
+    /// `restart_delay` has passed.
     pub(super) fn review_new_majority(&mut self, now: Instant) {
         // A reading may be dated after `now`. At the earlier time, an old node would look new and lose its vote.
         let readings = self.known().map(|entry| entry.read_at);
