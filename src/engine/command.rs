@@ -477,7 +477,8 @@ impl Drop for Claim {
             true => (Loss::Detached, Command::Detach(hold)),
             false => (Loss::Released, Command::Release { hold, reply }),
         };
-        self.hold.end(loss);
+        // After a pause, the deadline may have passed before any thread has noticed. That is a loss, not a release.
+        self.hold.end(self.hold.loss().unwrap_or(loss));
         self.handle.send(command);
         if let Some(on_guard_dropped) = &self.handle.0.barrier {
             on_guard_dropped();

@@ -16,7 +16,6 @@ use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{ExtendReply, Join};
 use crate::engine::entry::JoinStep;
-use crate::engine::log_event::LogEvent;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::Loss;
@@ -156,12 +155,7 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease() else {
             return broken("only a held lock is lost");
         };
-        let hold = lease.hold();
-        hold.end(loss);
-        // The guard may have ended the hold first, with another reason. The first reason is the one to report.
-        let loss = hold.loss().unwrap_or(loss);
-        let resource = hold.spec().resource().into();
-        self.common.outbox.log(LogEvent::Lost { resource, loss });
+        lease.hold().end(loss);
         self.release_keys(loss, None, now);
     }
 }
