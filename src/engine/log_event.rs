@@ -11,11 +11,11 @@ pub(crate) use crate::quorum::Gain;
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
 pub(crate) enum LogEvent {
-    /// A node is down. This is not repeated while the node is flapping.
+    /// A node cannot be reached, or fails its requests. This is not repeated while the node is flapping.
     NodeDown { node: usize, why: Fault },
     /// A node that was down is back.
     NodeBack { node: usize },
-    /// A node has lost its data while its connection stayed open.
+    /// A node was emptied, or has restarted empty.
     NodeLostData { node: usize },
     /// A node's clock has gained beyond the drift allowance. `ttl` limits the allowance that is worth proposing.
     ClockGained {

@@ -4,14 +4,14 @@
 //! |---|---|
 //! | [`clocks`] | gains of the nodes' clocks, and the votes that they cost |
 //! | [`clock_rates`] | how much of the drift allowance the clocks use |
-//! | [`logs`] | when an outage or a wait for votes is worth a log line |
+//! | [`logs`] | when an outage, a loss of data or a wait for votes is worth a log line |
 //! | [`status`] | the nodes' states for callers and metrics |
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::clocks::Clocks;
-use self::logs::OutageLog;
+use self::logs::NodeLog;
 use super::id::LockId;
 use super::log_event::LogEvent;
 use super::outbox::Outbox;
@@ -70,7 +70,7 @@ struct Node {
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
     error: Option<(Fault, Instant)>,
-    outages: OutageLog,
+    log: NodeLog,
     /// The state that the metrics last reported.
     reported_state: &'static str,
 }
@@ -142,7 +142,7 @@ impl Nodes {
             first_connection: None,
             served_at: None,
             error: None,
-            outages: OutageLog::default(),
+            log: NodeLog::default(),
             reported_state: "",
         };
         let ttl = config.ttl.min(config.max_ttl);
@@ -468,26 +468,34 @@ impl Nodes {
         if identity.run_id.is_none() && self.roster.standing(index, now) == Standing::Unread {
             outbox.log(LogEvent::NoInfo { node: index });
         }
+        self.nodes[index].log.on_connected(index, &identity, outbox);
         let lost_data = self.roster.read(index, identity, received);
         let node = &mut self.nodes[index];
         node.connected_at = Some(now);
         node.first_connection.get_or_insert(now.since(node.since));
         node.error = None;
-        self.report_connection(index, outbox, now);
+        self.report_twins(outbox, now);
         lost_data
     }
 
     /// Tracks whether a node answers requests with errors. Returns `true` if this reply starts or ends a run of errors.
-    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
+    pub(super) fn on_reply(
+        &mut self,
+        index: usize,
+        reply: &Reply,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) -> bool {
         if let Reply::Granted { .. }
         | Reply::Renewed
         | Reply::Restored
         | Reply::Held { .. }
         | Reply::Queued { .. } = reply
         {
-            self.roster.used(node);
+            self.roster.used(index);
         }
-        let node = &mut self.nodes[node];
+        let node = &mut self.nodes[index];
+        node.log.on_reply(index, reply, outbox);
         let had_error = node.error.is_some();
         if !matches!(reply, Reply::Failed(_) | Reply::NotSent(_) | Reply::Done) {
             node.served_at = Some(now);
@@ -503,6 +511,9 @@ impl Nodes {
                 if !fault.is_silence() && !others.contains(&fault.kind()) {
                     let since = node.error.take().map_or(now, |(_, since)| since);
                     node.error = Some((fault.clone(), since));
+                    if matches!(node.link, ConnectionState::Ready) {
+                        node.log.on_error(index, fault, since, outbox, now);
+                    }
                 }
             }
             Reply::Admin(reply) if matches!(&**reply, Ok(AdminReply::Server(it)) if it.grants()) => {

@@ -87,8 +87,13 @@ pub(crate) struct NodeIdentity {
 
 impl NodeIdentity {
     /// When the node's data got its first marker, by the node's clock. Restarts that keep the data do not change it.
-    fn founded_at(&self) -> Duration {
+    pub(crate) fn founded_at(&self) -> Duration {
         (self.since.saturating_add(self.data_age)).saturating_sub(self.founded)
+    }
+
+    /// Whether the node has no marker at all: its store keeps none, or it is empty and this client only inspects locks.
+    pub(crate) fn lacks_marker(&self) -> bool {
+        self.marker.is_empty() || self.is_provisional && self.first_sight != FirstSight::Marked
     }
 }
 

@@ -9,6 +9,8 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::set_global_default;
 use tracing::{Event, Level, Metadata, Subscriber};
 
+use super::alert_table::Alert;
+
 type Lines = Arc<Mutex<Vec<(Level, String)>>>;
 
 static ALL: Mutex<Option<Lines>> = Mutex::new(None);
@@ -16,7 +18,11 @@ static INSTALL: Once = Once::new();
 
 /// The captured lines. Tests that run in parallel share one log, so each test recognises the lines about its nodes by
 /// their ports.
-pub struct Log(Lines);
+pub struct Log {
+    lines: Lines,
+    /// The number of lines from before this test. Counts leave them out, since a port may have been in use before.
+    earlier: usize,
+}
 
 impl Log {
     pub fn start() -> Log {
@@ -26,11 +32,12 @@ impl Log {
             let collector = Collector(Arc::clone(&lines));
             set_global_default(collector).expect("no other subscriber");
         });
-        Log(lines)
+        let earlier = lines.lock().unwrap_or_else(PoisonError::into_inner).len();
+        Log { lines, earlier }
     }
 
     pub fn all(&self) -> String {
-        let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let lines = lines
             .iter()
             .map(|(level, text)| format!("{level} {text}\n"));
@@ -47,9 +54,16 @@ impl Log {
         self.matching(|level| level <= Level::WARN, parts)
     }
 
+    /// Counts the lines that have the level and the message of `alert` in the manual, and contain all of `parts`.
+    pub fn alerts(&self, alert: Alert, parts: &[&str]) -> usize {
+        let (level, message) = alert.line().split_once(' ').expect("a level and a message");
+        let message = format!("message={message} ");
+        self.matching(|at| at.as_str() == level, &[parts, &[&message]].concat())
+    }
+
     /// Returns the recorded fields of each span called `name` whose initial fields contain `part`.
     pub fn spans(&self, name: &str, part: &str) -> Vec<String> {
-        let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let number = |text: &str| {
             let rest = text.strip_prefix("span ")?;
             rest.split_once(' ').map(|(number, _)| number.to_owned())
@@ -68,9 +82,9 @@ impl Log {
     }
 
     fn matching(&self, level: impl Fn(Level) -> bool, parts: &[&str]) -> usize {
-        let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let fits = |text: &str| parts.iter().all(|part| text.contains(part));
-        lines
+        lines[self.earlier..]
             .iter()
             .filter(|(at, text)| level(*at) && fits(text))
             .count()

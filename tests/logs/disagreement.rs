@@ -7,6 +7,7 @@ use quorumlock::testing::Cluster;
 use support::eventually_async;
 use support::nodes::SLACK;
 
+use super::alert_table::Alert;
 use super::capture::Log;
 
 #[tokio::test(start_paused = true)]
@@ -28,8 +29,14 @@ async fn other_max_ttl_is_logged_once_by_each_client() {
     // A client's lines are written in order, so all others precede the one about its loss.
     tokio::time::resume();
     assert!(eventually_async(10 * SLACK, || log.count(&["lock lost", "differs-"]) == 2).await);
-    assert_eq!(log.warnings(&["max_ttl is 17s here, but 43s"]), 1);
-    assert_eq!(log.warnings(&["max_ttl is 43s here, but 17s"]), 1);
+    assert_eq!(
+        log.alerts(Alert::Disagreement, &["max_ttl is 17s here, but 43s"]),
+        1
+    );
+    assert_eq!(
+        log.alerts(Alert::Disagreement, &["max_ttl is 43s here, but 17s"]),
+        1
+    );
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::Cluster;
 use support::eventually;
 
+use super::alert_table::Alert;
 use super::capture::Log;
 
 #[tokio::test(start_paused = true)]
@@ -18,7 +19,7 @@ async fn drift_is_logged_once_and_only_over_half() {
     // Lines are written in order, so a last warning shows that the earlier ones have arrived.
     cluster.node(2).run_fast(7_000);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let warnings = |node| log.warnings(&["over half of drift.factor", node]);
+    let warnings = |node| log.alerts(Alert::Drift, &[node]);
     assert!(eventually(Duration::from_secs(10), || warnings("memory-3") == 1));
     assert_eq!((warnings("memory-1"), warnings("memory-2")), (0, 1));
     assert!(guard.is_held());
@@ -34,7 +35,7 @@ async fn gain_is_logged_once_a_minute() {
     // Lines are written in order, so a last warning shows that the earlier ones have arrived.
     cluster.node(4).run_fast(45_000);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let warnings = |node, remedy| log.warnings(&["clock gained", node, remedy]);
+    let warnings = |node, remedy| log.alerts(Alert::ClockGained, &[node, remedy]);
     assert!(eventually(Duration::from_secs(10), || warnings(
         "memory-5",
         "drift.margin"

@@ -6,6 +6,7 @@ use futures::executor::block_on;
 use quorumlock::FaultKind;
 use quorumlock::testing::{Clock, Cluster};
 
+use super::alert_table::Alert;
 use super::capture::Log;
 use support::eventually;
 
@@ -23,7 +24,7 @@ fn outage_warns_each_minute_and_logs_its_end() {
         block_on(client.status("job")).unwrap();
         is_locked
     };
-    let warnings = || log.warnings(&["runs without its lock", "out of memory"]);
+    let warnings = || log.alerts(Alert::Unlocked, &["out of memory"]);
     assert!(is_locked());
     cluster.node(0).fail_with(FaultKind::OutOfMemory);
     assert!(!is_locked());
@@ -33,7 +34,7 @@ fn outage_warns_each_minute_and_logs_its_end() {
         assert!(!is_locked());
     }
     cluster.node(0).heal();
-    let recoveries = || log.count(&["takes its lock again"]);
+    let recoveries = || log.alerts(Alert::LockingResumed, &[]);
     assert!(eventually(10 * SECOND, || {
         clock.advance(SECOND / 4);
         is_locked()

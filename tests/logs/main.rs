@@ -2,6 +2,8 @@
 //!
 //! This is a test program of its own because a process has only one global subscriber.
 
+mod alert_table;
+mod alerts;
 mod capture;
 mod disagreement;
 mod drift;
@@ -196,20 +198,6 @@ async fn forbidden_info_warns_once_per_node() {
         let host = format!("127.0.0.1:{port}");
         assert_eq!(log.warnings(&[&host, "INFO"]), 1, "{}", log.all());
     }
-}
-
-#[tokio::test]
-async fn duplicate_server_warning_names_both_nodes() {
-    let log = Log::start();
-    let cluster = Cluster::start(2);
-    let alias = Proxy::in_front_of(cluster[0].port());
-    let urls = [cluster[0].url(), alias.url(), cluster[1].url()];
-    let client = client(settings(urls));
-    let guard = client.lock("job").acquire().await;
-    assert!(guard.expect("two servers").is_held());
-    let names = [cluster[0].port(), alias.port()].map(|port| format!("127.0.0.1:{port}"));
-    let warned = || log.warnings(&[&names[0], &names[1], "one vote"]) > 0;
-    assert!(eventually_async(SLACK, warned).await, "{}", log.all());
 }
 
 /// Contention is normal operation, so only the outage is worth a warning.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorumlock::RestartGuard;
 
+use super::alert_table::Alert;
 use super::capture::Log;
 use support::nodes::{MS, SLACK, client};
 use support::{Cluster, eventually_async, pick};
@@ -71,11 +72,13 @@ async fn repeated_outages_log_once_each_and_never_panic() {
         let all_back = || {
             hosts
                 .iter()
-                .all(|host| log.count(&[host, "back"]) == outage)
+                .all(|host| log.alerts(Alert::DataLost, &[host]) == outage)
         };
         assert!(eventually_async(SLACK, all_back).await, "{}", log.all());
         for host in &hosts {
-            assert_eq!(log.warnings(&[host]), outage, "{host}: {}", log.all());
+            assert_eq!(log.count(&[host, "back"]), outage);
+            // One warning says that the node is down, and one that it has come back empty.
+            assert_eq!(log.warnings(&[host]), 2 * outage, "{host}: {}", log.all());
         }
     }
     // Each lock is lost at most once per outage, and these losses are the only warnings about locks.
@@ -87,7 +90,7 @@ async fn repeated_outages_log_once_each_and_never_panic() {
     tokio::time::sleep(2_200 * MS).await;
     cluster[0].kill();
     tokio::time::sleep(pick(1_000, 10_000) * MS).await;
-    assert_eq!(log.warnings(&[&hosts[0]]), outages + 1, "{}", log.all());
+    assert_eq!(log.warnings(&[&hosts[0]]), 2 * outages + 1, "{}", log.all());
     assert_eq!(log.warnings(&["outage-"]), lost, "{}", log.all());
 
     for task in &tasks {

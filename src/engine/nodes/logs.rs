@@ -1,4 +1,4 @@
-//! Logs outages, recoveries and waits for votes, without repeating itself.
+//! Logs outages, recoveries, losses of data and waits for votes, without repeating itself.
 
 use std::time::Duration;
 
@@ -6,18 +6,101 @@ use super::{ConnectionState, Nodes, WARN_EVERY};
 use crate::clock::Instant;
 use crate::engine::log_event::LogEvent;
 use crate::engine::outbox::Outbox;
-use crate::proto::{Fault, PendingVote};
+use crate::proto::{Fault, FaultKind, NodeIdentity, PendingVote, Reply};
 use crate::quorum::Standing;
 
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
 
-/// What the log has said about the outages of one node.
+/// An error that may concern a single request counts as an outage once the node has served no lock for this long.
+const LASTING_ERROR: Duration = Duration::from_secs(2);
+
+/// Readings of the same data can date it this far apart, if a client of version 0.1.1 wrote its marker.
+const FOUNDING_TOLERANCE: Duration = Duration::from_millis(1);
+
+/// What the log has said about one node.
 #[derive(Default)]
-pub(super) struct OutageLog {
+pub(super) struct NodeLog {
+    /// When an outage was last logged.
     warned_at: Option<Instant>,
-    /// Whether the current outage has been logged.
-    is_logged: bool,
+    /// The current outage, if it has been logged.
+    outage: Option<Outage>,
+    /// When the node's data got its first marker. A restart or a failover that keeps the data keeps this time too.
+    founded_at: Option<Duration>,
+    /// The node that was logged as being the same server.
+    twin: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outage {
+    /// Attempts to connect fail. A connection ends this outage.
+    Unreachable,
+    /// The node answers with errors. It may well accept connections, so only a successful write ends this outage.
+    Failing(FaultKind),
+}
+
+impl NodeLog {
+    /// Logs what a new connection shows: that the node is reachable again, or that it has lost its data.
+    pub(super) fn on_connected(
+        &mut self,
+        node: usize,
+        identity: &NodeIdentity,
+        outbox: &mut Outbox,
+    ) {
+        if self.outage == Some(Outage::Unreachable) {
+            self.outage = None;
+            outbox.log(LogEvent::NodeBack { node });
+        }
+        let founded_at = identity.founded_at();
+        if self
+            .founded_at
+            .is_some_and(|known| known.abs_diff(founded_at) > FOUNDING_TOLERANCE)
+        {
+            outbox.log(LogEvent::NodeLostData { node });
+        }
+        self.founded_at = (!identity.lacks_marker()).then_some(founded_at);
+    }
+
+    /// Logs a connected node as down if it refuses writes, or if its errors, which began at `since`, have lasted. A node
+    /// at its memory limit can fail every other request, so the warnings are at least [`WARN_EVERY`] apart.
+    pub(super) fn on_error(
+        &mut self,
+        node: usize,
+        why: &Fault,
+        since: Instant,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) {
+        use FaultKind::{Misconfigured, OutOfMemory, ReadOnly};
+        let is_down = matches!(why.kind(), OutOfMemory | Misconfigured | ReadOnly)
+            || now.since(since) >= LASTING_ERROR;
+        if is_down && self.outage.is_none() && !self.has_just_warned(now) {
+            (self.warned_at, self.outage) = (Some(now), Some(Outage::Failing(why.kind())));
+            let why = why.clone();
+            outbox.log(LogEvent::NodeDown { node, why });
+        }
+    }
+
+    /// Logs that a failing node is back, if `reply` shows that it accepts writes again.
+    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, outbox: &mut Outbox) {
+        let Some(Outage::Failing(kind)) = self.outage else {
+            return;
+        };
+        let is_back = match reply {
+            Reply::Granted { .. } | Reply::Restored => true,
+            // An extension needs no memory.
+            Reply::Renewed => kind != FaultKind::OutOfMemory,
+            _ => false,
+        };
+        if is_back {
+            self.outage = None;
+            outbox.log(LogEvent::NodeBack { node });
+        }
+    }
+
+    fn has_just_warned(&self, now: Instant) -> bool {
+        self.warned_at.is_some_and(|at| now.since(at) < WARN_EVERY)
+    }
 }
 
 impl Nodes {
@@ -35,12 +118,11 @@ impl Nodes {
         // A flapping node is not logged each time it goes down. If the node then stays down, a later failed attempt
         // logs the outage.
         let is_flapping = node.connected_at.is_some_and(|it| began.since(it) < FLAP)
-            && node
-                .outages
-                .warned_at
-                .is_some_and(|it| now.since(it) < WARN_EVERY);
-        if !node.outages.is_logged && !is_flapping {
-            (node.outages.warned_at, node.outages.is_logged) = (Some(now), true);
+            && node.log.has_just_warned(now);
+        if let Some(outage) = &mut node.log.outage {
+            *outage = Outage::Unreachable;
+        } else if !is_flapping {
+            (node.log.warned_at, node.log.outage) = (Some(now), Some(Outage::Unreachable));
             outbox.log(LogEvent::NodeDown { node: index, why });
         }
         is_new
@@ -64,14 +146,11 @@ impl Nodes {
         }
     }
 
-    /// Logs what a new connection shows: that an outage is over, or that two nodes are one server.
-    pub(super) fn report_connection(&mut self, index: usize, outbox: &mut Outbox, now: Instant) {
-        if std::mem::take(&mut self.nodes[index].outages.is_logged) {
-            outbox.log(LogEvent::NodeBack { node: index });
-        }
+    /// Logs that two nodes are one server, once for each pair.
+    pub(super) fn report_twins(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.quorum.all().iter() {
             if let Standing::Twin { of: other } = self.roster.standing(node, now)
-                && (node == index || other == index)
+                && self.nodes[node].log.twin.replace(other) != Some(other)
             {
                 outbox.log(LogEvent::SameServer { node, other });
             }

@@ -17,6 +17,7 @@ mod acquire;
 mod clocks;
 mod extend;
 mod fail_open;
+mod logs;
 mod nodes;
 mod queue;
 mod random;

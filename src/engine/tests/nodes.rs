@@ -101,7 +101,8 @@ fn restored_key_delays_the_vote_of_a_replacement() {
         scene.after(ms(60_000));
         let (sent, time) = (scene.now(), Duration::from_secs(1_060));
         scene.event(0, Event::Time { sent, time });
-        scene.engine.common.nodes.on_reply(0, &reply, sent);
+        let common = &mut scene.engine.common;
+        common.nodes.on_reply(0, &reply, &mut common.outbox, sent);
         let replacement = NodeIdentity {
             run_id: Some("replacement".into()),
             since: ms(2),
