@@ -63,7 +63,7 @@ impl Judge<'_> {
 
     /// Whether a client may have taken the nodes for a new set or a new majority, so recently that they would otherwise
     /// have no vote `now`.
-    /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and no running client sees it
+    /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and a new client reaches them first
     fn looked_new(&self, now: Duration) -> bool {
         let (settings, nodes) = (self.settings, self.settings.nodes);
         let founds = |process: ProcessId| {
