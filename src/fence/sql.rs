@@ -14,19 +14,16 @@
 //! # Ok::<(), std::num::TryFromIntError>(())
 //! ```
 
+use crate::proto::migrations::migrations;
+
 /// Creates the table `quorumlock_fence`, or upgrades the table of an earlier release and keeps its tokens.
 ///
 /// It is a single statement, made of `migrations/0001_quorumlock_fence.up.sql` and
-/// `migrations/0003_quorumlock_fence_shared.up.sql`. Running it again changes nothing.
-/// `quorumlock sql --fence` prints it.
-// The two migrations are wrapped in one `DO` block, because clients that prepare their statements accept only one
-// statement at a time.
-pub const CREATE_TABLE: &str = concat!(
-    "DO $quorumlock$ BEGIN\n\n",
-    include_str!("../../migrations/0001_quorumlock_fence.up.sql"),
-    "\n",
-    include_str!("../../migrations/0003_quorumlock_fence_shared.up.sql"),
-    "\nEND $quorumlock$;\n",
+/// `migrations/0003_quorumlock_fence_shared.up.sql`. Running it again changes nothing, and several sessions may
+/// run it at once. `quorumlock sql --fence` prints it.
+pub const CREATE_TABLE: &str = migrations!(
+    "0001_quorumlock_fence.up.sql",
+    "0003_quorumlock_fence_shared.up.sql"
 );
 
 /// Undoes [`CREATE_TABLE`]: the text of `migrations/0001_quorumlock_fence.down.sql`.

@@ -27,6 +27,7 @@ mod finding;
 pub(crate) mod json;
 pub(crate) mod key;
 mod key_state;
+pub(crate) mod migrations;
 mod node_report;
 mod owner;
 pub(crate) mod queue;

@@ -14,7 +14,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("proto", &["clock", "quorum"]),
     ("error", &["proto"]),
     ("net", &["clock", "proto"]),
-    ("fence", &["quorum"]),
+    ("fence", &["proto", "quorum"]),
     ("engine", &["clock", "hash", "proto", "quorum", "error"]),
     ("store/redis", &["clock", "proto", "quorum"]),
     ("store", &["clock", "proto", "quorum", "error", "net"]),

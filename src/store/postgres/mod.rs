@@ -17,6 +17,7 @@
 use std::time::Duration;
 
 use super::{Notifier, Store};
+use crate::proto::migrations::migrations;
 use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Op};
 
 mod address;
@@ -44,8 +45,8 @@ pub(crate) use address::Address;
 pub(super) use session::Session;
 
 /// The table of the locks, `quorumlock_lease`, for clients that are opened with a `postgres://` URL:
-/// the text of `migrations/0002_quorumlock_lease.up.sql`. `quorumlock sql` prints it. Running it again
-/// changes nothing.
+/// `migrations/0002_quorumlock_lease.up.sql` in a single statement. `quorumlock sql` prints it. Running it again
+/// changes nothing, and several sessions may run it at once.
 ///
 /// Clients never make the table. Without it they fail with
 /// [`FaultKind::NotSetUp`](crate::FaultKind::NotSetUp).
@@ -53,7 +54,7 @@ pub(super) use session::Session;
 /// ```
 /// assert!(quorumlock::POSTGRES_TABLE.contains("CREATE TABLE IF NOT EXISTS quorumlock_lease"));
 /// ```
-pub const POSTGRES_TABLE: &str = include_str!("../../../migrations/0002_quorumlock_lease.up.sql");
+pub const POSTGRES_TABLE: &str = migrations!("0002_quorumlock_lease.up.sql");
 
 impl Store for Session {
     type Address = Address;

@@ -10,6 +10,7 @@ use quorumlock::fence::postgres::{self, Error, Update, UpdateError};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, IsolationLevel, NoTls};
 
+use crate::contract::fixture::soon;
 use support::{Postgres, SHARED, pick};
 
 const TASKS: u64 = 20;
@@ -308,6 +309,31 @@ async fn migrations_are_idempotent_and_reversible() {
         panic!("{gone:?}");
     };
     assert_eq!(error.code(), Some(&SqlState::UNDEFINED_TABLE));
+}
+
+/// Replicas that start together. The first has not committed when the second runs the same statement.
+#[tokio::test]
+async fn migrations_may_run_in_two_sessions_at_once() {
+    let database = Database::new().await;
+    let (first, second) = (database.connect().await, database.connect().await);
+    let add_columns = postgres::add_columns("written");
+    let blocks =
+        "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+    for statement in [
+        postgres::DROP_TABLE,
+        postgres::CREATE_TABLE,
+        quorumlock::POSTGRES_TABLE,
+        &add_columns,
+    ] {
+        first.batch_execute("BEGIN").await.unwrap();
+        first.execute(statement, &[]).await.unwrap();
+        let commit = async {
+            soon(async || first.execute(blocks, &[]).await.unwrap() > 0).await;
+            first.batch_execute("COMMIT").await.unwrap();
+        };
+        let (again, ()) = tokio::join!(second.execute(statement, &[]), commit);
+        again.expect(statement);
+    }
 }
 
 async fn row(client: &Client) -> (Option<String>, i64, i64) {
