@@ -7,8 +7,10 @@ use tokio_postgres::{Error, Row};
 
 use super::errors::{self, fault};
 use super::inspect::INSPECT;
-use super::session::{LOCK_TIMEOUT, Session};
+use super::replies::row;
+use super::session::Session;
 use super::statements::{QUEUE_COUNT, Query, Sql};
+use super::writes::Writes;
 use crate::proto::record::{Record, is_leader_key};
 use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Op, Reply};
 
@@ -28,39 +30,6 @@ static LIST: Sql = Sql::new(
     &[Type::BYTEA, Type::BYTEA, Type::BOOL],
 );
 
-/// Clients have no DELETE privilege, so the row expires instead.
-static DELETE_RECORD: Sql = Sql::new(
-    "
-    UPDATE quorumlock_lease SET until = 'epoch', label = NULL WHERE id = sha256($1) AND owner = ''
-    RETURNING set_config('synchronous_commit', 'on', true)",
-    &[Type::BYTEA],
-);
-
-static FORCE_RELEASE: Sql = Sql::new(
-    "
-    WITH held AS MATERIALIZED (
-        SELECT id, owner, until, label FROM quorumlock_lease
-        WHERE id = sha256($1) AND until > clock_timestamp() FOR UPDATE
-    ), freed AS (
-        -- As in `release.sql` for a lease with waiters, so that a new caller reads the queue.
-        UPDATE quorumlock_lease AS lease SET until = '1970-01-01 00:00:01Z', wanted = false
-        FROM held WHERE lease.id = held.id
-    )
-    SELECT left(owner, 41), CASE WHEN isfinite(until)
-           THEN (extract(epoch FROM until - clock_timestamp()) * 1000)::bigint END, label
-    FROM held",
-    &[Type::BYTEA],
-);
-
-static LABEL: Sql = Sql::new(
-    "
-    UPDATE quorumlock_lease
-    SET label = nullif($3, ''), until = coalesce(clock_timestamp() + $4 * interval '1 ms', until)
-    WHERE id = sha256($1) AND owner = $2 AND until > clock_timestamp()
-    RETURNING set_config('synchronous_commit', 'on', true)",
-    &[Type::BYTEA, Type::TEXT, Type::TEXT, Type::FLOAT8],
-);
-
 static DEFAULT_LABEL: Sql = Sql::new(
     include_str!("sql/default_label.sql"),
     &[Type::BYTEA, Type::TEXT, Type::TEXT],
@@ -75,86 +44,64 @@ static REQUEST_NOTIFICATION: Sql = Sql::new(
     &[Type::BYTEA],
 );
 
-static READ_RECORD: Sql = Sql::new(
-    "SELECT label FROM quorumlock_lease WHERE id = sha256($1) AND until > clock_timestamp()",
-    &[Type::BYTEA],
+static READ_RECORDS: Sql = Sql::new(
+    "
+    SELECT (SELECT label FROM quorumlock_lease WHERE id = sha256(request.name) AND until > clock_timestamp())
+    FROM unnest($1::bytea[]) WITH ORDINALITY AS request (name, place)
+    ORDER BY place",
+    &[Type::BYTEA_ARRAY],
 );
 
-static WRITE_RECORD: Sql = Sql::new(
-    include_str!("sql/write_record.sql"),
-    &[
-        Type::BYTEA,
-        Type::TEXT,
-        Type::BYTEA,
-        Type::TEXT,
-        Type::FLOAT8,
-    ],
-);
+/// Where the result of an operation is found.
+enum Source {
+    /// In the batch's [`Writes`], at these indices.
+    Writes(Vec<usize>),
+    /// In this row of [`READ_RECORDS`].
+    Record(usize),
+    /// In this many statements of its own, none of which waits for the disk.
+    Statements(usize),
+}
 
 /// An operation with those arguments of its statements that need a conversion. A [`Query`] only borrows them.
 struct Request<'a> {
     op: &'a AdminOp,
     locks: Vec<&'a [u8]>,
-    lasts_millis: Option<f64>,
-    record: Option<String>,
 }
 
 impl<'a> Request<'a> {
     fn new(op: &'a AdminOp) -> Self {
-        let (locks, lasts, record) = match op {
-            AdminOp::ReadAndNotify(key) => (vec![&key[..]], None, None),
-            AdminOp::WriteRecord(write) => {
-                (vec![&*write.lock], write.lasts, Some(write.record.encode()))
-            }
-            AdminOp::Label {
-                locks,
-                lasts,
-                leave,
-                ..
-            } => {
-                let keys = locks.iter().map(|(key, _)| &**key).collect();
-                (keys, leave.then_some(*lasts), None)
-            }
-            _ => (Vec::new(), None, None),
+        let locks = match op {
+            AdminOp::ReadAndNotify(key) => vec![&key[..]],
+            AdminOp::Label { locks, .. } => locks.iter().map(|(key, _)| &**key).collect(),
+            _ => Vec::new(),
         };
-        Request {
-            op,
-            locks,
-            lasts_millis: lasts.map(|lasts| lasts.as_millis() as f64),
-            record,
-        }
+        Request { op, locks }
     }
 
+    /// The statements of an operation that shares none with others.
     fn queries(&'a self, session: &'a Session) -> Vec<Query<'a>> {
-        let (record, lasts) = (&self.record, &self.lasts_millis);
         match self.op {
             AdminOp::Read(keys) => vec![READ.with(&[keys])],
             AdminOp::ReadAndNotify(key) => {
                 vec![REQUEST_NOTIFICATION.with(&[key]), READ.with(&[&self.locks])]
             }
-            AdminOp::ReadRecord(key) => vec![READ_RECORD.with(&[key])],
-            AdminOp::WriteRecord(write) => {
-                vec![WRITE_RECORD.with(&[&self.locks[0], &write.owner, &write.key, record, lasts])]
-            }
             AdminOp::List { start, from } => vec![LIST.with(&[start, from, &false])],
             AdminOp::ListMarks { start, from } => vec![LIST.with(&[start, from, &true])],
-            AdminOp::DeleteRecord(key) => vec![DELETE_RECORD.with(&[key])],
-            AdminOp::ForceRelease(key) => vec![FORCE_RELEASE.with(&[key])],
             AdminOp::Label { locks, text, .. } => {
                 let locks = self.locks.iter().zip(locks.iter());
                 locks
-                    .map(|(key, (_, owner))| {
-                        if self.op.is_report() {
-                            DEFAULT_LABEL.with(&[key, owner, text])
-                        } else {
-                            LABEL.with(&[key, owner, text, lasts])
-                        }
-                    })
+                    .map(|(key, (_, owner))| DEFAULT_LABEL.with(&[key, owner, text]))
                     .collect()
             }
             AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
             AdminOp::CountWaiters(key) => vec![QUEUE_COUNT.with(&[key, &session.places.client])],
-            AdminOp::Time | AdminOp::Settings(_) | AdminOp::Reports { .. } => Vec::new(),
+            AdminOp::ReadRecord(_)
+            | AdminOp::WriteRecord(_)
+            | AdminOp::DeleteRecord(_)
+            | AdminOp::ForceRelease(_)
+            | AdminOp::Time
+            | AdminOp::Settings(_)
+            | AdminOp::Reports { .. } => Vec::new(),
         }
     }
 }
@@ -164,7 +111,7 @@ impl Session {
     /// `None` if there are no such operations.
     ///
     /// They share one round trip, because the whole batch must end within `node_timeout`, and a single call may read
-    /// every permit of a semaphore.
+    /// every permit of a semaphore. For the same reason, all writes of a kind share one commit.
     ///
     /// # Errors
     /// The connection is unusable.
@@ -184,19 +131,37 @@ impl Session {
         if requests.is_empty() {
             return Ok(None);
         }
-        let (mut queries, mut counts) = (Vec::new(), Vec::new());
+        let mut writes = Writes::default();
+        let (mut record_keys, mut sources, mut queries) = (Vec::new(), Vec::new(), Vec::new());
         for request in &requests {
-            let own = request.queries(self);
-            counts.push(own.len());
-            queries.extend(own);
+            if let Some(indices) = writes.add(request.op) {
+                sources.push(Source::Writes(indices));
+            } else if let AdminOp::ReadRecord(key) = request.op {
+                sources.push(Source::Record(record_keys.len()));
+                record_keys.push(key);
+            } else {
+                let own = request.queries(self);
+                sources.push(Source::Statements(own.len()));
+                queries.extend(own);
+            }
         }
-        let mut committed = self.run(&queries, LOCK_TIMEOUT).await?;
+        if !record_keys.is_empty() {
+            queries.push(READ_RECORDS.with(&[&record_keys]));
+        }
+        let mut committed = writes.run(self, queries).await?;
+        let records = committed.results.pop_if(|_| !record_keys.is_empty());
+        let records = records.unwrap_or(Ok(Vec::new()));
         let mut changed = Vec::new();
-        for ((request, count), reply) in requests.iter().zip(counts).zip(replies) {
-            // `drain` also removes the results after a failed one, which must not go to the next operation.
-            let results: Result<Vec<_>, _> = committed.results.drain(..count).collect();
-            let mut answer =
-                results.and_then(|results| self.read(request.op, &results, committed.time));
+        for ((request, source), reply) in requests.iter().zip(sources).zip(replies) {
+            let mut answer = match source {
+                Source::Writes(indices) => write_reply(request.op, &indices, &mut writes),
+                Source::Record(index) => row(&records, index).and_then(record_reply),
+                Source::Statements(count) => {
+                    // `drain` also removes the results after a failed one, which must not go to the next operation.
+                    let results: Result<Vec<_>, _> = committed.results.drain(..count).collect();
+                    results.and_then(|results| self.read(request.op, &results, committed.time))
+                }
+            };
             match (request.op, &mut answer) {
                 (AdminOp::Inspect(key), Ok(AdminReply::Server(server)))
                     if server.fault.is_none() =>
@@ -215,7 +180,7 @@ impl Session {
         Ok(Some(committed.time))
     }
 
-    /// Makes the reply from the rows of the operation's statements.
+    /// Makes the reply from the rows of the operation's own statements.
     fn read(
         &self,
         admin_op: &AdminOp,
@@ -224,8 +189,7 @@ impl Session {
     ) -> Result<AdminReply, Fault> {
         let rows = results.last().map_or(&[][..], Vec::as_slice);
         Ok(match admin_op {
-            AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
-            AdminOp::Read(_) | AdminOp::ReadAndNotify(_) | AdminOp::ForceRelease(_) => {
+            AdminOp::Read(_) | AdminOp::ReadAndNotify(_) => {
                 let leases: Result<_, _> = rows.iter().map(lease).collect();
                 AdminReply::Keys(leases.map_err(fault)?)
             }
@@ -237,14 +201,7 @@ impl Session {
                 let next = names.last().filter(|_| is_full).cloned();
                 AdminReply::page(admin_op, names, next)
             }
-            AdminOp::ReadRecord(_) => {
-                let stored = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
-                let stored = stored.transpose().map_err(fault)?.flatten();
-                AdminReply::Record(stored.and_then(|stored| Record::decode(stored.as_bytes())))
-            }
-            AdminOp::Label { .. } | AdminOp::WriteRecord(_) | AdminOp::DeleteRecord(_) => {
-                AdminReply::Done(results.iter().all(|rows| !rows.is_empty()))
-            }
+            AdminOp::Label { .. } => AdminReply::Done(results.iter().all(|rows| !rows.is_empty())),
             AdminOp::Inspect(_) => {
                 let row = rows.first().ok_or_else(errors::unreadable)?;
                 AdminReply::Server(Box::new(self.server_info(row).map_err(fault)?))
@@ -257,8 +214,36 @@ impl Session {
             AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
             AdminOp::Reports { .. } => AdminReply::Reports(Vec::new()),
             AdminOp::Time => AdminReply::Time(Some(time)),
+            AdminOp::ReadRecord(_)
+            | AdminOp::WriteRecord(_)
+            | AdminOp::DeleteRecord(_)
+            | AdminOp::ForceRelease(_) => return Err(errors::unreadable()),
         })
     }
+}
+
+fn write_reply(
+    op: &AdminOp,
+    indices: &[usize],
+    writes: &mut Writes<'_>,
+) -> Result<AdminReply, Fault> {
+    let mut is_done = true;
+    for &index in indices {
+        let row = writes.outcome(index).as_mut().map_err(|why| why.clone())?;
+        if let AdminOp::ForceRelease(_) = op {
+            // Taking the row makes a second forced release of this batch report a free lock.
+            let before = row.take().map_or(Ok(KeyState::Absent), |row| lease(&row));
+            return Ok(AdminReply::Keys(vec![before.map_err(fault)?]));
+        }
+        is_done &= row.is_some();
+    }
+    Ok(AdminReply::Done(is_done))
+}
+
+fn record_reply(row: &Row) -> Result<AdminReply, Fault> {
+    let stored: Option<&str> = row.try_get(0).map_err(fault)?;
+    let record = stored.and_then(|stored| Record::decode(stored.as_bytes()));
+    Ok(AdminReply::Record(record))
 }
 
 /// Reads a row of owner, remaining milliseconds and label. A free lock has no owner.

@@ -6,18 +6,16 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
+use super::errors::is_row_fault;
 use super::queue::NEWCOMER;
 use super::replies::{read, row};
-use super::session::{LOCK_TIMEOUT, Rows, Session};
+use super::session::{LOCK_TIMEOUT, RETRY_LOCK_TIMEOUT, Rows, Session};
 use super::statements::{EXTEND, GRANT, MARK_WANTED, PEEK, Query, RELEASE, Sql};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
 use crate::quorum::BLOCK;
 use crate::store::queue::{Grant, RESERVED, is_inbox};
 use crate::store::replies::HELD;
-
-/// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
-const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The requests of a batch that one statement serves, as the arrays that it takes.
 pub(super) struct Group<'a> {
@@ -83,11 +81,6 @@ impl<'a> Group<'a> {
             replies[place] = reply.unwrap_or_else(Reply::Failed);
         }
     }
-}
-
-/// Whether one row may have failed the whole statement: it is locked, or has odd values.
-fn is_row_fault(fault: &Fault) -> bool {
-    matches!(fault.kind(), FaultKind::Busy | FaultKind::ServerError)
 }
 
 /// tokio-postgres logs arguments with `Debug`. As text an owner token would end up in the log.

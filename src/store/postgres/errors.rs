@@ -98,6 +98,11 @@ pub(super) fn login_fault(error: Error, ignored_file: Option<&str>) -> Fault {
     Fault::new(kind, format!("{said}: {advice}"))
 }
 
+/// Whether one row may have failed the whole statement: it is locked, or has odd values.
+pub(super) fn is_row_fault(fault: &Fault) -> bool {
+    matches!(fault.kind(), FaultKind::Busy | FaultKind::ServerError)
+}
+
 /// The class of an error.
 pub(super) fn fault(error: Error) -> Fault {
     if let Some(error) = error.as_db_error() {

@@ -6,7 +6,7 @@
 //! | `connect`, `login`, `tls/`, `stream` | from a list of hosts to a logged-in connection |
 //! | `session`, `notifications` | one connection, and the transactions that run on it |
 //! | `pooler`, `table` | whether a pooler is in between, and which table is used |
-//! | `batch`, `replies`, `admin`, `inspect`, `dry_run` | requests to statements, and rows to replies |
+//! | `batch`, `replies`, `admin`, `writes`, `inspect`, `dry_run` | requests to statements, and rows to replies |
 //! | `queue`, `places` | the queue of waiting clients |
 //! | `statements`, `sql/` | the SQL |
 //! | `errors` | SQLSTATE codes to faults |
@@ -40,6 +40,7 @@ mod stream;
 mod table;
 #[cfg(feature = "tls-no-provider")]
 mod tls;
+mod writes;
 
 pub(crate) use address::Address;
 pub(super) use session::Session;

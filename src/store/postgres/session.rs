@@ -52,6 +52,9 @@ const NO_IDLE_TIMEOUT: &str =
 /// How long a statement waits for a row that another transaction has locked.
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
+pub(super) const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
+
 pub(crate) struct Session {
     client: Client,
     carrier: tokio::sync::watch::Sender<bool>,

@@ -59,8 +59,23 @@ pub(super) static QUEUE_LEAVE: Sql = Sql::new(include_str!("sql/queue_leave.sql"
 pub(super) static QUEUE_COUNT: Sql =
     Sql::new(include_str!("sql/queue_count.sql"), &[Type::BYTEA, CLIENT]);
 
+/// A statement that begins with `lock_rows.sql`, and goes on in `file`.
+macro_rules! on_locked_rows {
+    ($file:literal) => {
+        Sql::new(
+            concat!(include_str!("sql/lock_rows.sql"), include_str!($file)),
+            &[KEYS, OWNERS, KEYS, Type::TEXT_ARRAY, Type::FLOAT8_ARRAY],
+        )
+    };
+}
+
+pub(super) static LABEL: Sql = on_locked_rows!("sql/label.sql");
+pub(super) static WRITE_RECORD: Sql = on_locked_rows!("sql/write_record.sql");
+pub(super) static DELETE_RECORD: Sql = on_locked_rows!("sql/delete_record.sql");
+pub(super) static FORCE_RELEASE: Sql = on_locked_rows!("sql/force_release.sql");
+
 /// The statements that a direct connection prepares. Planning one takes longer than running it.
-pub(super) const PREPARED: [&Sql; 7] = [
+pub(super) const PREPARED: [&Sql; 9] = [
     &GRANT,
     &EXTEND,
     &RELEASE,
@@ -68,4 +83,6 @@ pub(super) const PREPARED: [&Sql; 7] = [
     &NOTIFY,
     &QUEUE_ENTER,
     &QUEUE_SETTLE,
+    &LABEL,
+    &WRITE_RECORD,
 ];

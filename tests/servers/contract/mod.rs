@@ -6,6 +6,7 @@
 mod acquire;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
 mod addresses;
+mod bursts;
 pub mod fixture;
 mod hold;
 mod holders;
@@ -90,6 +91,8 @@ suite! {
         job_completion_records_can_be_listed_deleted_and_expired
         election_watcher_sees_each_leaders_value_and_resignation
         fill_once_and_wait_until_free_work_across_clients;
+    bursts:
+        bursts_of_records_fail_no_call;
     outages:
         hung_store_is_reported_in_time
         fail_open_work_goes_on_without_the_store

@@ -1,7 +1,8 @@
-//! A confirmed grant or extension survives a crash of PostgreSQL, whatever the server's settings.
+//! A confirmed grant, extension, label or record survives a crash of PostgreSQL, whatever the server's settings.
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorumlock::AcquireError;
 
 use crate::contract::fixture::soon;
@@ -11,7 +12,7 @@ use support::*;
 /// A lease that does not end during a test.
 const LONG: Duration = Duration::from_secs(30);
 
-fn reload(server: &Postgres, setting: &str, value: &str) {
+pub fn reload(server: &Postgres, setting: &str, value: &str) {
     server.psql(&format!("ALTER SYSTEM SET {setting} = '{value}'"));
     server.psql("SELECT pg_reload_conf()");
     let applied = || server.psql(&format!("SHOW {setting}")) == value;
@@ -53,6 +54,44 @@ fn leases_survive_a_crash_with_asynchronous_commit() {
         let extended = ends();
         crash();
         assert_eq!(ends(), extended);
+    });
+}
+
+/// Each kind of write is the last before a crash, because any synchronous commit makes the earlier ones durable too.
+#[test]
+fn records_survive_a_crash_with_asynchronous_commit() {
+    let server = Postgres::start();
+    reload(&server, "wal_writer_delay", "10s");
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let client = || open(patient([server.url("postgres")], LONG));
+    let rows_after_crash = |condition: &str| {
+        server.restart();
+        server.psql(&format!(
+            "SELECT count(*) FROM quorumlock_lease WHERE {condition}"
+        ))
+    };
+    let marks = "name LIKE '%:done' AND until > now()";
+    block_on(async {
+        let host = client();
+        let job = async |number| {
+            let job = host.lock(format!("job {number}")).once_per(100 * LONG);
+            job.run(async |_held| Ok::<_, ()>(()))
+                .await
+                .unwrap()
+                .unwrap();
+        };
+        join_all((0..50).map(job)).await;
+        assert_eq!(rows_after_crash(marks), "50");
+
+        // The crash may have lost the releases.
+        server.psql("UPDATE quorumlock_lease SET until = 'epoch' WHERE owner <> ''");
+        client().forget_mark("job 0").await.unwrap();
+        assert_eq!(rows_after_crash(marks), "49");
+
+        // A set has no leader record, which would follow its labels.
+        let set = client().lock_all(["a", "b"]).label("ours");
+        let _guard = set.acquire().await.unwrap();
+        assert_eq!(rows_after_crash("label = 'ours'"), "2");
     });
 }
 

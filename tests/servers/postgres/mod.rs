@@ -2,6 +2,7 @@
 
 pub mod application;
 mod check;
+pub mod commits;
 mod durability;
 mod faults;
 mod fence;
@@ -9,3 +10,4 @@ mod locks;
 #[cfg(feature = "tls")]
 mod logins;
 mod poolers;
+mod writes;
