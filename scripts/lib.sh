@@ -213,6 +213,9 @@ find_server() {
     server_here || die "no Redis or Valkey server: run \"$(server_install_command)\", or name one in QUORUMLOCK_SERVER"
 }
 
+# has_tls SERVER
+has_tls() { grep -q SSL_CTX_new "$(behind_launcher "$1")"; }
+
 # find_conda NAME[=VERSION]...: prints the directory of these conda-forge packages' programs. Where micromamba is at hand,
 # it installs missing ones into a folder of target/tools/conda that is named after the first.
 find_conda() {

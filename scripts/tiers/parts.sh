@@ -3,6 +3,7 @@
 
 # Those that can fail within minutes come first.
 PARTS='lints             lints of the crates outside the workspace, and licences
+manual            the links and examples of the manual, and the tests that read the pages with figures
 features          the build with each feature alone, with none and with all
 platforms         the tests compile on the oldest Rust and for macOS; a program runs under Wine and on emulated aarch64
 lowest            the build and tests with the lowest versions of the dependencies
@@ -155,7 +156,7 @@ run_part() {
     local valkey
     case $1 in
         lints | features | platforms | lowest | release | network) ;;
-        races) prepare standard --tests ;;
+        manual | races) prepare standard --tests ;;
         etcd-proxy | oldest | newest) prepare standard --test servers ;;
         unit) prepare full --tests ;;
         models) prepare full --lib ;;
@@ -165,11 +166,15 @@ run_part() {
         *) prepare full --test servers ;;
     esac
     [ "$1" != redis ] || find_redis_py
-    [ "$1" != process ] || build_examples
+    case $1 in manual | process) build_examples ;; esac
     case $1 in
         lints)
             separate_lints
             dependency_checks
+            ;;
+        manual)
+            doc_tests
+            step "$1" run_tests "$CORES" "$(tests_of_figures)"
             ;;
         features | lowest | release) step "$1" "scripts/$1" ;;
         platforms)

@@ -52,11 +52,10 @@ run_row() {
     if [ $status = 0 ]; then end_row passed; else end_row FAILED; fi
 }
 
-# has_passed ROW [COMMIT]
-has_passed() { grep -qsx "passed .* ${2:-.*}" "$TABLE/$1"; }
+# has_passed ROW
+has_passed() { grep -qs '^passed ' "$TABLE/$1"; }
 
-# print_table [COMMIT]: fails unless every row has passed, on that commit if one is given.
-# shellcheck disable=SC2120
+# Fails unless every row has passed.
 print_table() {
     local row result took commit status=0
     printf '\n%-18s %-11s %8s  %s\n' part result duration commit
@@ -64,7 +63,7 @@ print_table() {
         result="not run" took=- commit=-
         if [ -s "$TABLE/$row" ]; then read -r result took commit <"$TABLE/$row"; fi
         printf '%-18s %-11s %8s  %s\n' "$row" "$result" "$took" "$commit"
-        has_passed "$row" "${1:-}" || status=1
+        has_passed "$row" || status=1
     done
     return $status
 }

@@ -19,7 +19,7 @@ leave_out() {
 
 # Finds or installs the servers and tools of the tests.
 find_requirements() {
-    command -v git >/dev/null || leave_out "the test that needs git" patches_still_apply 'binary(repo)'
+    command -v git >/dev/null || leave_out "the tests that need git" 'patches_still_apply|release_check' 'binary(repo)'
     # Most tests on servers need Linux: its /proc, its namespaces, and its way to reserve a port.
     if ! QUORUMLOCK_SERVER=$([ "$SYSTEM" = Linux ] && find_server); then
         leave_out "all tests on servers (they need Linux and Redis)" . "$ON_SERVERS | binary(docker) | $UNIT_ON_SERVERS"
@@ -40,7 +40,7 @@ find_requirements() {
 
 # Leaves out the tests for which $QUORUMLOCK_SERVER lacks a feature.
 check_server() {
-    grep -q SSL_CTX_new "$(behind_launcher "$QUORUMLOCK_SERVER")" ||
+    has_tls "$QUORUMLOCK_SERVER" ||
         leave_out "the tests that need a Redis with TLS" 'topology::tls|redis_with_native_tls'
     [[ $("$QUORUMLOCK_SERVER" --version) != *v=6.* ]] || leave_out "the test that needs Redis 7" error_statistics
 }

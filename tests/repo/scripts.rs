@@ -69,6 +69,93 @@ fn each_pattern_must_select_a_test_that_runs() {
     assert_prints(script, "ran fast::one\nrefused\nrefused\n");
 }
 
+/// Enters a new directory that has the real scripts. `mock PATH CODE` puts a shell script there.
+const SANDBOX: &str = r#"
+    work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT || exit
+    mkdir -p "$work"/{bin,clone/{benches,docs}} && cp -r .ci scripts docker-compose.yml "$work/clone" || exit
+    cd "$work/clone" || exit
+    export work PATH=$work/bin:$PATH CARGO=$work/bin/cargo XDG_CACHE_HOME=$work/cache
+    mock() { printf '#!/bin/sh\n%s\n' "$2" >"$1" && chmod +x "$1"; }
+    mock "$CARGO" 'echo "{\"target_directory\":\"$PWD/target\"}"'
+"#;
+
+/// Replaces what `scripts/release-check` runs. `check FILE` commits a change, and prints the status and the rows that ran.
+const RELEASE_MOCKS: &str = r#"
+    unset $(git rev-parse --local-env-vars)
+    export GIT_CONFIG_GLOBAL=/dev/null
+    git init -q && git config user.name test && git config user.email test@example.com && echo target >.gitignore
+    for program in benches/setup "$work"/bin/{haproxy,nft,ip}; do mock "$program" true; done
+    mock .ci/run '[ $1 != --steps ] || echo suite readme'
+    mock scripts/test 'eval "$ON_TEST"'
+    mock scripts/bench 'echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
+    check() {
+        echo changed >>"$1" && git add -A && git commit -qm change
+        scripts/release-check >"$work/log" 2>&1
+        echo $? $(sed -n 's/^==== //p' "$work/log")
+    }
+"#;
+
+#[test]
+fn release_check_repeats_only_outdated_rows() {
+    let script = r#"
+        SCORE=1 check code.rs
+        check docs/performance.md
+        uniq "$work/seeds" | wc -l
+        check README.md
+        check docs/operations.md
+        ON_TEST='touch uncommitted' check CHANGELOG.md
+        check code.rs
+    "#;
+    let all = "suite readme manual swarm failovers released scorecard-tests scorecard";
+    let expected = format!(
+        "1 {all}\n0 manual scorecard\n1\n0 readme manual\n0 suite readme manual\n1 manual\n0 {all}\n"
+    );
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
+}
+
+#[test]
+fn release_check_keeps_the_released_commands() {
+    let script = r#"
+        export ON_TEST='[ $3 != released ] || quorumlock-abc1234'
+        mkdir -p target/tmp/abc1234 && mock target/tmp/abc1234/quorumlock true
+        check code.rs | cut -c 1
+        rm -r target
+        check code.rs | cut -c 1
+    "#;
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), "1\n0\n");
+}
+
+#[test]
+fn tests_that_read_figures_are_found() {
+    let script = r#"
+        mkdir -p tests/sim/rates crates/cli/tests/cli
+        echo '    read("docs/performance.md");' >tests/sim/rates/mod.rs
+        echo '    // See docs/performance.md.' >tests/sim/comment.rs
+        echo 'include_str!("../README.md")' >crates/cli/tests/cli/start.rs
+        . scripts/lib.sh && . scripts/tiers/inputs.sh && tests_of_figures
+    "#;
+    let expected = "binary(repo) | binary(cli) & test(/^start::/) | binary(sim) & test(/^rates::/)";
+    assert_prints(&[SANDBOX, script].concat(), expected);
+}
+
+#[test]
+fn compose_gets_a_local_image_only_if_the_pull_fails() {
+    let script = r#"
+        mock "$work/bin/docker" 'echo $1 >>"$work/log"
+            case $1 in image) exit 1 ;; pull) exit $PULL ;; import) cat >/dev/null ;; esac'
+        mock scripts/demo 'echo demo >>"$work/log"'
+        for program in "$work"/bin/redis-{server,cli}; do mock "$program" true; done
+        for status in 0 1; do
+            PULL=$status QUORUMLOCK_SERVER=redis-server .ci/run compose >&2
+            echo $? $(grep -vx image "$work/log") && rm "$work/log"
+        done
+    "#;
+    assert_prints(
+        &[SANDBOX, script].concat(),
+        "0 pull demo rmi\n0 pull import demo rmi\n",
+    );
+}
+
 fn assert_prints(script: &str, expected: &str) {
     let output = Command::new("bash")
         .args(["-c", script])

@@ -1,0 +1,45 @@
+# shellcheck shell=bash
+# The files on which each row of scripts/release-check depends. A result holds for all commits that agree in them.
+
+# The pages that get their figures at the end of a release, as a pattern for their paths. The README is one too.
+FIGURES='CHANGELOG\.md|docs/(performance\.md|plots/.*|internals/.*)|(benches|\.github)/.*\.md'
+
+# ignored_by ROW: prints a pattern for the paths that cannot change its result.
+ignored_by() {
+    case $1 in
+        # No path matches this.
+        manual) echo '/' ;;
+        readme) echo "$FIGURES" ;;
+        # Many tests read the manual. The row "manual" repeats those that read these pages.
+        suite) echo "README\\.md|$FIGURES" ;;
+        *) echo 'docs/.*|.*\.md' ;;
+    esac
+}
+
+# inputs_of ROW COMMIT: prints a hash of the files on which the row depends.
+inputs_of() {
+    git -C "$ROOT" ls-tree -r "$2" | grep -vE $'\t'"($(ignored_by "$1"))\$" | git hash-object --stdin
+}
+
+# mark_outdated COMMIT: marks the rows of the table that have passed on other inputs than this commit's.
+mark_outdated() {
+    local row took commit
+    for row in $ROWS; do
+        has_passed "$row" || continue
+        read -r _ took commit <"$TABLE/$row"
+        # A run on changed files has a plus sign after its commit, and so has no inputs that could match.
+        if [ "$(inputs_of "$row" "$commit" 2>/dev/null)" != "$(inputs_of "$row" "$1")" ]; then
+            echo "outdated $took $commit" >"$TABLE/$row"
+        fi
+    done
+}
+
+# Prints a filterset for the tests that read the pages which the row "suite" ignores: the repository's own checks, and
+# each module whose code names such a page, or computes a page's name.
+tests_of_figures() {
+    local page='(README|CHANGELOG|performance)\.md|internals/|docs/(plots|[{])'
+    printf 'binary(repo)'
+    (cd "$ROOT" && grep -rlE --include='*.rs' --exclude-dir={repo,target} "^ *([^/ ].*)?($page)" tests crates/cli/tests) |
+        sort | sed -E -e 's,^(crates/cli/)?tests/,,; s,(/mod|/main)?\.rs$,/,; s,/,::,g' \
+        -e 's,^([^:]*)::(.*), | binary(\1) \& test(/^\2/),' | tr -d '\n'
+}
