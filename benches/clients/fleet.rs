@@ -1,10 +1,13 @@
 //! A fleet with default settings on three small TLS nodes: a common start, a stall, and a restart of each node.
 //!
-//! The nodes' CPU is limited, so that 200 clients stand for thousands on whole cores. The limit follows from what a
-//! healthy fleet of the last release needs on this machine, and is the same for both versions. Each version has its own
-//! nodes. They meet each event one after the other, so that the handshakes of one do not take the cores from the other.
+//! The nodes' CPU is limited, so that 200 clients stand for thousands on whole cores. Each version has its own nodes.
+//! They meet each event one after the other, so that the handshakes of one do not take the cores from the other.
+//!
+//! Each stall gets a fresh fleet, because a stall puts the holders' extensions in step, and the next one then tends to
+//! cost all locks or few. The stalls are repeated on `QUORUMLOCK_NEW_SERVER`: Redis 7.0 completes all queued handshakes
+//! before it sends any reply, and newer servers take one in each cycle.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -12,16 +15,16 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use harness::library::{Client, Library, TIMEOUT};
-use harness::table::header;
+use harness::table::{count, header};
 use harness::{SECOND, runtime, sized};
 use support::helpers::Dice;
 use support::{Reply, Server};
 
 const VERSIONS: [Library; 2] = [Library::Today, Library::Released];
 
-/// The part of a node's CPU limit that the healthy fleet needs: usually, and on nodes that are too small.
-const LOAD: f64 = 0.31;
-const HIGH_LOADS: [f64; 2] = [0.4, 0.5];
+/// The load in clients for each core of a node: usually, and on nodes that are too small.
+const LOAD: usize = 1_500;
+const HIGH_LOADS: [usize; 2] = [2_000, 3_000];
 
 /// A node may save up its share of this many seconds, as in a container.
 const CPU_PERIOD: f64 = 0.1;
@@ -35,52 +38,89 @@ pub fn run() {
         .current_dir(&dir)
         .output();
     assert!(made.expect("openssl").status.success(), "no certificate");
-    let start = |version, ramp, share| Fleet::start(version, dir.path(), ramp, share);
-    let ramp = SECOND * sized(15, 1);
-    let fleets = VERSIONS.map(|version| start(version, ramp, 1.0));
-    sleep(ramp + 2 * SECOND);
-    let need = fleets[1].busiest_node(SECOND * sized(30, 1));
-    println!("\nEach node has {:.2} cores.", need / LOAD);
+    let usual = Site::new(support::find_server().expect("a server"), dir.path());
+    let newer = std::env::var_os("QUORUMLOCK_NEW_SERVER")
+        .map(|program| Site::new(program.into(), dir.path()));
 
     let last = Library::Released;
     header(
-        "event",
+        "event | server",
         &format!(
-            "locks lost | failed tries | the last one after | busiest node afterwards | the same four, {last}"
+            "clients a core | locks lost | failed tries | the last one after | busiest node afterwards | the same four, {last}"
         ),
     );
     for load in [LOAD].into_iter().chain(HIGH_LOADS) {
+        let event = "two nodes stall for 3 s";
+        let stall = |version, site| Fleet::settled(version, site, load).stall();
         row(
-            &format!("two nodes stall for 3 s, at {:.0} % load", 100.0 * load),
-            fleets.each_ref().map(|fleet| fleet.stall(need / load)),
+            event,
+            &usual,
+            load,
+            &VERSIONS.map(|version| stall(version, &usual)),
         );
+        if let Some(newer) = &newer {
+            row(event, newer, load, &[stall(Library::Today, newer)]);
+        }
     }
-    fleets.iter().for_each(|fleet| fleet.limit(need / LOAD));
+    let fleets = VERSIONS.map(|version| Fleet::settled(version, &usual, LOAD));
     for node in 0..sized(3, 1) {
-        row(
-            &format!("node {} restarts", node + 1),
-            fleets.each_ref().map(|fleet| fleet.restart(node)),
-        );
+        let cells = fleets.each_ref().map(|fleet| fleet.restart(node));
+        row(&format!("node {} restarts", node + 1), &usual, LOAD, &cells);
     }
     drop(fleets);
+    let start = |version| Fleet::start(version, &usual, Duration::ZERO, cores(LOAD)).watch();
     row(
         "all clients start at once",
-        VERSIONS.map(|version| start(version, Duration::ZERO, need / LOAD).watch()),
+        &usual,
+        LOAD,
+        &VERSIONS.map(start),
     );
 }
 
+const CLIENTS: u64 = 200;
+
 fn clients() -> u64 {
-    sized(200, 10)
+    sized(CLIENTS, 10)
+}
+
+/// A node's CPU limit at this load. A quick run has the same limit, since a smaller one would starve an idle server.
+fn cores(load: usize) -> f64 {
+    CLIENTS as f64 / load as f64
 }
 
 type Cells = [String; 4];
 
-fn row(event: &str, [today, released]: [Cells; 2]) {
-    println!(
-        "| {event} | {} | {} |",
-        today.join(" | "),
-        released.join("; ")
-    );
+/// `versions` has today's cells, and those of the last release if it ran.
+fn row(event: &str, site: &Site<'_>, load: usize, versions: &[Cells]) {
+    let (server, load, today) = (&site.name, count(load), versions[0].join(" | "));
+    let released = versions
+        .get(1)
+        .map_or("–".to_owned(), |cells| cells.join("; "));
+    println!("| {event} | {server} | {load} | {today} | {released} |");
+}
+
+/// The server program that a fleet's nodes run, and the directory of their certificate.
+struct Site<'a> {
+    program: PathBuf,
+    /// Such as "Redis 7.0.15".
+    name: String,
+    certificates: &'a Path,
+}
+
+impl<'a> Site<'a> {
+    fn new(program: PathBuf, certificates: &'a Path) -> Self {
+        let output = Command::new(&program)
+            .arg("--version")
+            .output()
+            .expect("a server");
+        let banner = String::from_utf8_lossy(&output.stdout).replace("server v=", "");
+        let name = Vec::from_iter(banner.split(' ').take(2)).join(" ");
+        Site {
+            program,
+            name,
+            certificates,
+        }
+    }
 }
 
 /// A server with a CPU limit.
@@ -92,9 +132,9 @@ struct Node {
 }
 
 impl Node {
-    fn start(certificates: &Path, share: f64) -> Arc<Self> {
+    fn start(site: &Site<'_>, share: f64) -> Arc<Self> {
         let [certificate, key] =
-            ["cert.pem", "key.pem"].map(|name| certificates.join(name).display().to_string());
+            ["cert.pem", "key.pem"].map(|name| site.certificates.join(name).display().to_string());
         let options = [
             "--tls-cert-file",
             &certificate,
@@ -105,7 +145,11 @@ impl Node {
             "--tls-port",
             "0",
         ];
-        let server = Server::builder().tls().args(options).start();
+        let server = Server::builder()
+            .program(&site.program)
+            .tls()
+            .args(options)
+            .start();
         let node = Arc::new(Node {
             server,
             share: Mutex::new(share),
@@ -178,9 +222,9 @@ struct Fleet {
 
 impl Fleet {
     /// Starts new nodes, and then the clients, spread evenly over `ramp`.
-    fn start(version: Library, certificates: &Path, ramp: Duration, share: f64) -> Self {
-        let nodes = [(); 3].map(|()| Node::start(certificates, share));
-        let ca = certificates.join("cert.pem");
+    fn start(version: Library, site: &Site<'_>, ramp: Duration, share: f64) -> Self {
+        let nodes = [(); 3].map(|()| Node::start(site, share));
+        let ca = site.certificates.join("cert.pem");
         let urls = nodes.each_ref().map(|node| {
             format!(
                 "rediss://127.0.0.1:{}?ca_file={}",
@@ -208,16 +252,28 @@ impl Fleet {
         }
     }
 
-    fn limit(&self, share: f64) {
-        for node in &self.nodes {
-            *node.share.lock().expect("no panic") = share;
+    /// Starts a fleet on whole cores, and limits them to `load` once every client holds its lock.
+    fn settled(version: Library, site: &Site<'_>, load: usize) -> Self {
+        // A ramp of one TTL spreads the holders' extensions evenly.
+        let fleet = Fleet::start(version, site, SECOND * sized(10, 1), 1.0);
+        let is_healthy = || {
+            sleep(SECOND);
+            fleet.outcomes.take() == (0, Vec::new())
+                && fleet.outcomes.held.load(Relaxed) == clients()
+        };
+        assert!(
+            support::eventually(60 * SECOND, is_healthy),
+            "no healthy start"
+        );
+        for node in &fleet.nodes {
+            *node.share.lock().expect("no panic") = cores(load);
         }
+        sleep(2 * SECOND);
+        fleet
     }
 
-    /// Stalls two nodes that have `share` of a core. Afterwards the fleet recovers without a limit, so that the next
-    /// event does not inherit an overload.
-    fn stall(&self, share: f64) -> Cells {
-        self.limit(share);
+    /// Stalls two nodes.
+    fn stall(self) -> Cells {
         let set = |is_stalled| {
             for node in &self.nodes[..2] {
                 node.is_stalled.store(is_stalled, Relaxed);
@@ -226,14 +282,7 @@ impl Fleet {
         set(true);
         sleep(3 * SECOND);
         set(false);
-        let cells = self.watch();
-        self.limit(1.0);
-        let is_healthy = || {
-            sleep(SECOND);
-            self.outcomes.take() == (0, Vec::new()) && self.outcomes.held.load(Relaxed) == clients()
-        };
-        assert!(support::eventually(60 * SECOND, is_healthy), "no recovery");
-        cells
+        self.watch()
     }
 
     /// Follows the manual's procedure. A fixed pause could be too short, since a node's restart delay begins only when a

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -42,6 +42,7 @@ pub struct ServerBuilder {
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
     port: Option<u16>,
+    program: Option<PathBuf>,
     sentinel: Option<String>,
     tls: bool,
 }
@@ -62,6 +63,12 @@ impl ServerBuilder {
     /// A variable in the server's environment.
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.envs.push((name.into(), value.into()));
+        self
+    }
+
+    /// Runs this program instead of the usual one. It must be of version 7 or later.
+    pub fn program(mut self, program: &Path) -> Self {
+        self.program = Some(program.to_owned());
         self
     }
 
@@ -308,7 +315,8 @@ impl Server {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(server_program());
+        let program = self.options.program.clone();
+        let mut command = Command::new(program.unwrap_or_else(server_program));
         // Redis 7.2 and newer refuse to start under a locale that is not installed.
         command.env("LC_ALL", "C");
         if let Some(config) = &self.options.sentinel {
