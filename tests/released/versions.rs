@@ -17,6 +17,7 @@ const COMMITS: &[(&str, &str)] = &[
     ("0.1.6", "2d4f44d"),
     ("0.1.7", "0d5bddc"),
     ("0.1.8", "d60bdd2"),
+    ("0.1.9", "cbded24"),
 ];
 
 pub const LAST: &str = COMMITS[COMMITS.len() - 1].0;

@@ -61,3 +61,8 @@ mod v0_1_7 {
 mod v0_1_8 {
     include!("v0_1_8.rs");
 }
+
+/// What this release added.
+mod v0_1_9 {
+    include!("v0_1_9.rs");
+}
