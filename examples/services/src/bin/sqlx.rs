@@ -40,11 +40,16 @@ async fn book(pool: &PgPool, token: FencingToken, buyer: &str) -> Result<bool, B
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL to a PostgreSQL URL")?;
     let pool = PgPool::connect(&url).await?;
-    // A real service would create these tables in its migrations.
-    sqlx::query(fence::sql::CREATE_TABLE).execute(&pool).await?;
+    // A real service would create these tables in its migrations. The first statement makes other replicas wait until
+    // this transaction ends, so that they do not create `booking` at the same time.
+    let mut setup = pool.begin().await?;
+    sqlx::query(fence::sql::CREATE_TABLE)
+        .execute(&mut *setup)
+        .await?;
     let bookings =
         "CREATE TABLE IF NOT EXISTS booking (seat text PRIMARY KEY, buyer text NOT NULL)";
-    sqlx::query(bookings).execute(&pool).await?;
+    sqlx::query(bookings).execute(&mut *setup).await?;
+    setup.commit().await?;
 
     let lock = services::client()?.lock(SEAT);
     // Simulate a holder, Ada, that is paused until its lock is gone: keep her token, but drop her guard.
