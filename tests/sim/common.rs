@@ -34,6 +34,22 @@ pub fn settings(world: &World, ttl: Duration) -> Config {
     world.cluster().config().ttl(ttl).max_ttl(ttl)
 }
 
+/// Draws a whole number of milliseconds, such that each order of magnitude is equally likely.
+pub fn draw_span(world: &World, least: Duration, most: Duration) -> Duration {
+    let share = world.chance(1_001) as f64 / 1_000.0;
+    let span = least.mul_f64(most.div_duration_f64(least).powf(share));
+    ms(span.as_millis() as u64)
+}
+
+pub fn draw_ttl(world: &World) -> Duration {
+    draw_span(world, ms(200), ms(60_000))
+}
+
+/// The longest round trip at which the manual promises that a lock with this TTL is granted, kept and released.
+pub fn promised_latency(ttl: Duration) -> Duration {
+    (ttl / 4).min(ms(400))
+}
+
 /// The time for which a restarted node's grants do not count: `max_ttl` plus drift, rounded up to seconds, plus one
 /// second.
 pub fn restart_delay(max_ttl: Duration) -> Duration {
@@ -134,4 +150,16 @@ pub fn time_left(world: &World) -> Vec<Option<Duration>> {
 pub fn assert_clean(world: &World, when: &str) {
     let holders = world.cluster().holders(JOB);
     assert!(holders.is_empty(), "{when}: {holders:?}\n{}", world.log());
+}
+
+/// Follows an error's advice on `node_timeout`, with the least TTL that it allows.
+#[track_caller]
+pub fn advised(config: Config, error: &str) -> Config {
+    let value = |before: &str| {
+        let (_, rest) = error.split_once(before).expect(error);
+        Config::parse_duration(rest.split('"').nth(1).unwrap()).unwrap()
+    };
+    config
+        .node_timeout(value("set node_timeout = "))
+        .ttl(value("a ttl of at least "))
 }

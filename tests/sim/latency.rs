@@ -1,13 +1,14 @@
-//! Requests for free locks arrive at a fixed rate, while the nodes' latency changes to any value up to `node_timeout`.
+//! Requests for free locks arrive at a fixed rate, while the nodes' latency changes. Patient jobs share the client,
+//! and each of them must get, keep and release its lock.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use quorumlock::testing::world::{ProcessId, Task, World};
-use quorumlock::{Client, Config};
+use quorumlock::{Client, Config, Lock};
 
-use crate::common::{connected, ms, run, settings};
+use crate::common::{advised, connected, draw_ttl, finish, ms, promised_latency, run, settings};
 use crate::seeds::{self, Tally};
 
 const TTL: Duration = ms(10_000);
@@ -20,6 +21,12 @@ const JUDGED: u32 = 3;
 const LEAST_RATE: u32 = 20;
 
 const TIMED_OUT: &str = "the caller's own timeout";
+const HOPELESS: &str = "a timeout below the latency";
+
+/// How long a job waits for its lock.
+const JOB_WAIT: Duration = ms(10_000);
+
+type Outcome = Task<Result<(), String>>;
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -39,6 +46,10 @@ struct Service {
     jitter: Duration,
     rate: u32,
     calls: Vec<Call>,
+    /// The TTL of each lock, unless it has the client's.
+    own_ttl: Option<Duration>,
+    /// How many jobs arrive in each judged second.
+    jobs: u32,
 }
 
 impl Service {
@@ -48,10 +59,12 @@ impl Service {
             jitter: Duration::ZERO,
             rate,
             calls: vec![call],
+            own_ttl: None,
+            jobs: 0,
         }
     }
 
-    /// Returns the errors of the judged requests.
+    /// Returns the errors of the judged requests, and panics if a job fails.
     fn errors(&self, world: &World, config: Config) -> Vec<String> {
         let me = connected(world, config);
         let mut names = 0..;
@@ -59,7 +72,7 @@ impl Service {
             let arrive = |name| {
                 run(world, ms(1_000) / self.rate);
                 let call = self.calls[world.chance(self.calls.len() as u64) as usize];
-                request(world, &me, name, call)
+                self.request(world, &me, name, call)
             };
             names
                 .by_ref()
@@ -74,10 +87,24 @@ impl Service {
                 .latency((self.latency - self.jitter) / 2, self.latency / 2);
         }
         serve(SETTLING);
-        let judged = serve(JUDGED);
-        // The judged requests must not profit from the end of the load.
+        let (mut judged, mut jobs) = (Vec::new(), Vec::new());
+        for _ in 0..JUDGED {
+            for _ in 0..self.jobs {
+                jobs.push(self.job(world, &me, jobs.len()));
+            }
+            judged.extend(serve(1));
+        }
+        // Neither the judged requests nor the jobs must profit from the end of the load.
         serve(2);
+        for _ in 0..JOB_WAIT.as_secs() {
+            if !jobs.iter().all(Task::has_ended) {
+                serve(1);
+            }
+        }
         run(world, ms(3_000));
+        for job in jobs {
+            assert_eq!(finish(world, &job, TTL), Ok(()), "{self:?}");
+        }
         judged
             .iter()
             .filter_map(|call| call.take().expect("the call has ended").err())
@@ -92,44 +119,57 @@ impl Service {
     fn granted_rate(&self, errors: &[String]) -> u32 {
         self.rate - errors.len() as u32 / JUDGED
     }
-}
 
-fn request(
-    world: &World,
-    who: &(ProcessId, Client),
-    name: u32,
-    call: Call,
-) -> Task<Result<(), String>> {
-    let (client, name) = (&who.1, name.to_string());
-    let (lock, timeout) = match call {
-        Call::Try => (client.lock(name).wait(ms(0)), TTL),
-        Call::Wait(wait) => (client.lock(name).wait(wait), TTL),
-        Call::OwnTimeout(timeout) => (client.lock(name), timeout),
-        Call::Reader => (client.lock(name).shared().wait(ms(0)), TTL),
-        Call::Set => (client.lock_all([format!("{name}a"), name]).wait(ms(0)), TTL),
-        Call::Permit => (client.semaphore(name, 100).wait(ms(0)), TTL),
-    };
-    let clock = world.clone();
-    world.spawn(who.0, async move {
-        match select(pin!(lock.acquire()), pin!(clock.sleep(timeout))).await {
-            Either::Left((outcome, _)) => outcome.map(drop).map_err(|error| error.to_string()),
-            Either::Right(_) => Err(TIMED_OUT.to_owned()),
-        }
-    })
+    fn with_own_ttl(&self, lock: Lock) -> Lock {
+        self.own_ttl.into_iter().fold(lock, Lock::ttl)
+    }
+
+    fn job(&self, world: &World, who: &(ProcessId, Client), number: usize) -> Outcome {
+        let lock = self.with_own_ttl(who.1.lock(format!("job-{number}")).wait(JOB_WAIT));
+        let clock = world.clone();
+        world.spawn(who.0, async move {
+            let guard = lock.acquire().await.map_err(|error| error.to_string())?;
+            clock.sleep(ms(2_000)).await;
+            guard.release().await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn request(&self, world: &World, who: &(ProcessId, Client), name: u32, call: Call) -> Outcome {
+        let (client, name) = (&who.1, name.to_string());
+        let (lock, timeout) = match call {
+            Call::Try => (client.lock(name).wait(ms(0)), TTL),
+            Call::Wait(wait) => (client.lock(name).wait(wait), TTL),
+            Call::OwnTimeout(timeout) => (client.lock(name), timeout),
+            Call::Reader => (client.lock(name).shared().wait(ms(0)), TTL),
+            Call::Set => (client.lock_all([format!("{name}a"), name]).wait(ms(0)), TTL),
+            Call::Permit => (client.semaphore(name, 100).wait(ms(0)), TTL),
+        };
+        let (clock, lock) = (world.clone(), self.with_own_ttl(lock));
+        let is_hopeless = timeout < self.latency;
+        world.spawn(who.0, async move {
+            match select(pin!(lock.acquire()), pin!(clock.sleep(timeout))).await {
+                Either::Left((outcome, _)) => outcome.map(drop).map_err(|error| error.to_string()),
+                Either::Right(_) if is_hopeless => Err(HOPELESS.to_owned()),
+                Either::Right(_) => Err(TIMED_OUT.to_owned()),
+            }
+        })
+    }
 }
 
 #[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn free_locks_are_granted_at_any_latency() {
     let make = |seed, logged| World::new(seed, [1, 3, 5][seed as usize % 3], logged);
-    seeds::all_pass("at_any_latency", seeds::count(5, 150), make, random_service);
+    seeds::all_pass("at_any_latency", seeds::count(9, 200), make, random_service);
 }
 
 fn random_service(world: &World) -> Result<Tally, String> {
-    let latency = world.span(ms(1), ms(495));
-    let call = |_| match world.chance(3) {
+    let (ttl, is_own) = (draw_ttl(world), world.chance(2) == 0);
+    let latency = world.span(ms(1), (ttl / 4).min(ms(495)));
+    let call = |_| match world.chance(4) {
         0 => Call::Try,
         1 => Call::Wait(world.span(ms(1), ms(1_500))),
+        2 => Call::OwnTimeout(world.span(latency / 4, latency * 9 / 10)),
         _ => Call::OwnTimeout(latency + world.span(ms(200), ms(2_000))),
     };
     let highest_rate = support::pick(100, 1_000 >> world.chance(4));
@@ -138,28 +178,50 @@ fn random_service(world: &World) -> Result<Tally, String> {
         jitter: world.span(ms(0), latency / 3) * world.chance(2) as u32,
         rate: 2 * LEAST_RATE + world.chance(highest_rate - 40) as u32,
         calls: (0..=world.chance(3)).map(call).collect(),
+        own_ttl: is_own.then_some(ttl),
+        jobs: 2,
     };
-    let errors = service.errors(world, settings(world, TTL));
+    let config = world.cluster().config();
+    let errors = service.errors(world, if is_own { config } else { config.ttl(ttl) });
     world.end();
     // Closer to `node_timeout`, a client cannot tell distance from the queue of a fleet.
     let is_calm = service.jitter.is_zero() && service.rate <= 150;
     let is_limited = latency > if is_calm { ms(380) } else { ms(300) };
-    let is_excused =
-        |error: &&String| is_limited && (*error == TIMED_OUT || advice(error).is_some());
+    let is_excused = |error: &&String| {
+        *error == HOPELESS
+            || is_limited && (*error == TIMED_OUT || error.contains("set node_timeout"))
+    };
+    // The hopeless requests use up their share of the least rate.
+    let hopeless = errors.iter().filter(|error| *error == HOPELESS).count() as u32 / JUDGED;
+    let least = LEAST_RATE * (service.rate - hopeless) / service.rate;
     let (rate, error) = (
         service.granted_rate(&errors),
         errors.iter().find(|error| !is_excused(error)),
     );
-    if rate < LEAST_RATE || error.is_some() {
-        return Err(format!("{service:?}: {rate} locks a second, {error:?}"));
+    if rate < least || error.is_some() {
+        return Err(format!(
+            "{ttl:?}, {service:?}: {rate} locks a second, {error:?}"
+        ));
     }
     Ok(Tally::default())
 }
 
-/// The `node_timeout` that an error proposes.
-fn advice(error: &str) -> Option<Duration> {
-    let (_, rest) = error.split_once("node_timeout = \"")?;
-    humantime::parse_duration(rest.split('"').next()?).ok()
+#[support::tier(standard, "simulates thousands of requests")]
+#[test]
+fn abandoned_requests_do_not_starve_jobs() {
+    for (latency, jobs) in [(ms(300), 2), (promised_latency(TTL), 20)] {
+        let service = Service {
+            latency,
+            jobs,
+            ..Service::new(0, 200, Call::OwnTimeout(ms(250)))
+        };
+        assert!(
+            service
+                .errors_by_default()
+                .iter()
+                .all(|error| error == HOPELESS)
+        );
+    }
 }
 
 #[support::tier(standard, "simulates thousands of requests")]
@@ -203,6 +265,6 @@ fn advised_node_timeout_ends_the_refusals() {
         "{error}"
     );
     let world = World::new(1, support::pick(1, 3), false);
-    let config = settings(&world, TTL).node_timeout(advice(error).unwrap());
+    let config = advised(world.cluster().config(), error);
     assert_eq!(service.errors(&world, config).first(), None);
 }

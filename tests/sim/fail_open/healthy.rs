@@ -4,7 +4,9 @@ use quorumlock::FaultKind;
 use quorumlock::testing::world::{Reset, Restart};
 
 use super::*;
-use crate::common::{acquire, heal, process, run, served, settings, world};
+use crate::common::{
+    acquire, connected, draw_ttl, heal, process, promised_latency, run, served, settings, world,
+};
 use crate::seeds::{self, Tally};
 
 #[support::tier(standard, "simulates an hour")]
@@ -16,20 +18,26 @@ fn no_run_is_unlocked_beside_a_healthy_majority() {
     assert!(seeds::is_replay() || tally.granted > 20 * seeds && tally.faults > 5 * seeds);
 }
 
-/// Clients start at any time, near or distant, and are paused at any step. A minority fails in every way.
+/// Clients start at any time, near or distant, and are paused at any step. A minority fails in every way, and a proxy
+/// sometimes closes all connections of a client.
 fn random_service(world: &World) -> Result<Tally, String> {
     let latency = [ms(1), ms(10), ms(60), ms(100)][world.chance(4) as usize];
+    let (ttl, is_own) = (draw_ttl(world), world.chance(2) == 0);
+    let latency = latency.min(promised_latency(ttl) / 2);
+    let config = draw_retry(world, settings(world, ttl.max(TTL)));
+    let config = config.ttl(if is_own { TTL } else { ttl });
+    world.note(|| format!("{ttl:?}, {latency:?}, {config:?}"));
     (0..world.nodes()).for_each(|node| world.server(node).latency(latency / 2, latency));
     // A set that is new has no votes if nodes fail before a client has seen it.
-    let mut clients = vec![process(world, TTL)];
+    let mut clients = vec![connected(world, config.clone())];
     run(world, ms(1_000));
     let (mut calls, mut tally) = (Vec::new(), Tally::default());
-    for _ in 0..60 {
+    for number in 0..60 {
         if world.chance(20) == 0 {
-            clients.push(world.client(settings(world, TTL)).unwrap());
+            clients.push(world.client(config.clone()).unwrap());
         }
         let who = &clients[world.chance(clients.len() as u64) as usize];
-        let lock = who.1.lock(format!("name-{}", world.chance(6)));
+        let lock = who.1.lock(format!("name-{}", world.chance(6))).ttl(ttl);
         let lock = match world.chance(4) {
             0 => lock.wait(ms(0)),
             1 => lock.retry_attempts(3),
@@ -42,7 +50,12 @@ fn random_service(world: &World) -> Result<Tally, String> {
         };
         calls.push(start(world, who, &lock, work));
         world.run_for(world.span(ms(0), 4 * latency))?;
-        tally.faults += u64::from(disturb(world, who.0));
+        // A new client whose handshake is cut takes the node to be down.
+        if number % 15 == 7 && who.0 == clients[0].0 {
+            (0..world.nodes()).for_each(|node| world.link(who.0, node).reset(Reset::Before));
+        } else {
+            tally.faults += u64::from(disturb(world, who.0));
+        }
         world.run_for(world.span(ms(0), ms(1_500)))?;
     }
     for call in calls {
@@ -103,6 +116,20 @@ fn dropped_connections_are_no_outage() {
             assert!(done(&world, &call).is_locked, "{}", world.log());
         }
     }
+}
+
+/// The first round after the reset skips the slowest node, and fails on the full one.
+#[test]
+fn reconnect_beside_a_full_node_is_no_outage() {
+    let world = world(3);
+    world.server(2).latency(ms(40), ms(40));
+    let me = process(&world, TTL);
+    run(&world, ms(2_000));
+    world.server(0).fail_with(FaultKind::OutOfMemory);
+    let call = start(&world, &me, &me.1.lock(JOB), ms(1));
+    run(&world, ms(1));
+    (0..3).for_each(|node| world.link(me.0, node).reset(Reset::Before));
+    assert!(done(&world, &call).is_locked);
 }
 
 /// A real process can be stopped after it has timed a request and before it has written it.

@@ -10,9 +10,9 @@ mod turns;
 use std::time::Duration;
 
 use quorumlock::testing::world::{ProcessId, Server, Task, World};
-use quorumlock::{AcquireError, Client, Lock};
+use quorumlock::{AcquireError, Client, Config, Jitter, Lock};
 
-use crate::common::{JOB, finish, ms};
+use crate::common::{JOB, draw_span, finish, ms};
 
 const TTL: Duration = ms(10_000);
 const NODE_TIMEOUT: Duration = ms(500);
@@ -60,6 +60,21 @@ fn done(world: &World, call: &Call) -> Run {
 #[track_caller]
 fn run_job(world: &World, who: &Process) -> Run {
     done(world, &start(world, who, &who.1.lock(JOB), ms(1)))
+}
+
+/// Draws `retry.*`, or leaves it at its defaults.
+fn draw_retry(world: &World, config: Config) -> Config {
+    let delay = draw_span(world, ms(1), ms(60_000));
+    let drawn = config
+        .clone()
+        .retry_delay(delay)
+        .retry_max_delay(draw_span(world, delay, ms(60_000)))
+        .retry_jitter([Jitter::Full, Jitter::Equal, Jitter::None][world.chance(3) as usize]);
+    match world.chance(4) {
+        0 => config,
+        1 => drawn.retry_attempts(1 << world.chance(9)),
+        _ => drawn,
+    }
 }
 
 fn on_majority(world: &World, fault: impl Fn(&Server)) {

@@ -8,7 +8,7 @@ use quorumlock::FaultKind;
 use quorumlock::testing::world::{Reset, Restart};
 
 use super::*;
-use crate::common::{connected, heal, restart_delay, settings};
+use crate::common::{connected, draw_ttl, heal, restart_delay, settings};
 use crate::seeds::{self, Tally};
 
 const NAMES: usize = 3;
@@ -32,7 +32,7 @@ fn random_outages(world: &World) -> Result<Tally, String> {
         (0..world.nodes()).for_each(|node| world.server(node).latency(latency / 2, latency));
     };
     recover();
-    let config = settings(world, TTL)
+    let config = draw_retry(world, settings(world, TTL))
         .fencing(world.chance(3) > 0)
         .queue(world.chance(3) > 0);
     if world.chance(4) == 0 {
@@ -138,7 +138,7 @@ fn request(
 ) -> Task<Result<bool, String>> {
     let wait = [ms(0), ms(100), ms(700), ms(5_000)][world.chance(4) as usize];
     let lock = who.1.lock(format!("name-{name}")).wait(wait);
-    let ttl = world.span(ms(1_000), 3 * TTL).min(TTL);
+    let ttl = draw_ttl(world).min(TTL);
     let lock = lock.ttl(ttl);
     let (variant, lock) = match world.chance(6) {
         0 => ("attempts", lock.retry_attempts(2)),

@@ -78,7 +78,10 @@ impl Settings {
         };
         let polls = attempts.is_some() || text("plain_keys") == "true";
         Limits {
-            node_timeout: millis("node_timeout").unwrap(),
+            // Unless it is set, no TTL may make a call slower than the default TTL does.
+            node_timeout: millis("node_timeout")
+                .filter(|_| self.0.iter().any(|(name, _)| *name == "node_timeout"))
+                .unwrap_or(500),
             max_hold: millis("max_hold"),
             attempts,
             max_delay,
