@@ -25,6 +25,7 @@ impl Connection {
         if self.is_ready() {
             self.events.push_back(Event::Disconnected(why));
         }
+        self.end_lateness();
         let is_fallback = candidate
             .channel
             .redis()
@@ -97,6 +98,7 @@ impl Connection {
         self.state = State::Connecting(Outage::new(self.connect_timeout(), now));
         self.last_fault = why.clone();
         self.events.push_back(Event::Disconnected(why));
+        self.end_lateness();
         self.confirm_primary(now);
         self.dial(now);
     }
@@ -143,13 +145,11 @@ impl Connection {
     }
 
     pub(super) fn begin_stall(&mut self, now: Instant) {
+        self.begin_lateness(now);
         let why = self.liveness.explain(self.liveness.timed_out());
         let mut outage = Outage::new(self.connect_timeout(), now);
-        if let Channel::Batched(batched) = &mut self.channel {
+        if let Channel::Batched(batched) = &self.channel {
             outage.dial_from = self.liveness.commit_due(batched.oldest_sent());
-            for id in batched.withdraw_admin() {
-                self.reply(id, Reply::NotSent(why.clone()));
-            }
         }
         // If the first attempt stalls too, an early second one helps only after a failover. Locks do not wait for that
         // of a redundant node, and a whole fleet's second handshakes would double its backlog.
@@ -157,10 +157,38 @@ impl Connection {
             self.dialler.budget.use_longest_pause();
         }
         self.state = State::Stalled(outage);
-        self.fail_awaited(&why);
+        if !self.is_late() {
+            self.fail_callers();
+        }
         self.last_fault = why.clone();
         self.events
             .extend([Event::Silent, Event::Disconnected(why), Event::Stalled]);
+    }
+
+    pub(super) fn begin_lateness(&mut self, now: Instant) {
+        if self
+            .liveness
+            .begin_lateness(self.channel.oldest_sent(), now)
+        {
+            self.events.push_back(Event::Late(true));
+        }
+    }
+
+    pub(super) fn end_lateness(&mut self) {
+        if self.liveness.end_lateness() {
+            self.events.push_back(Event::Late(false));
+        }
+    }
+
+    /// Callers stop waiting for a stalled connection.
+    pub(super) fn fail_callers(&mut self) {
+        let why = self.liveness.explain(self.liveness.timed_out());
+        if let Channel::Batched(batched) = &mut self.channel {
+            for id in batched.withdraw_admin() {
+                self.reply(id, Reply::NotSent(why.clone()));
+            }
+        }
+        self.fail_awaited(&why);
     }
 
     /// The server has answered after all. Tells the engine again what it has forgotten about the connection.

@@ -8,6 +8,7 @@ use tokio::sync::{Notify, oneshot};
 use super::wake::waking;
 use crate::clock::Instant;
 use crate::error::Vote;
+use crate::quorum::NodeSet;
 
 /// How a round for a new lease has ended.
 pub(crate) enum RoundOutcome {
@@ -16,6 +17,8 @@ pub(crate) enum RoundOutcome {
     Failed {
         started: Instant,
         expires: Instant,
+        /// The nodes that were sent the request, and did not refuse it.
+        asked: NodeSet,
         votes: Box<[Vote]>,
     },
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`clocks`] | gains of the nodes' clocks, and the votes that they cost |
 //! | [`clock_rates`] | how much of the drift allowance the clocks use |
+//! | [`latency`] | nodes that answer slowly |
 //! | [`logs`] | when an outage, a loss of data or a wait for votes is worth a log line |
 //! | [`status`] | the nodes' states for callers and metrics |
 
@@ -24,6 +25,7 @@ use crate::quorum::{NoVote, NodeSet, Quorum, Roster, Standing};
 
 mod clock_rates;
 mod clocks;
+mod latency;
 mod logs;
 mod status;
 
@@ -46,6 +48,8 @@ pub(crate) struct Nodes {
     last_voters: NodeSet,
     /// The nodes that are being reconnected while their old connection is still open.
     stalled: NodeSet,
+    /// The silent nodes for which callers still wait: see [`Event::Late`](crate::proto::Event::Late).
+    late: NodeSet,
     clocks: Clocks,
     /// When the client began to connect, or `None` once the start-up is over.
     starting_since: Option<Instant>,
@@ -66,6 +70,8 @@ struct Node {
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
     first_connection: Option<Duration>,
+    /// How long the node last took to answer, or zero if it has been down since.
+    latency: Duration,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
@@ -140,6 +146,7 @@ impl Nodes {
             since: now,
             connected_at: None,
             first_connection: None,
+            latency: Duration::ZERO,
             served_at: None,
             error: None,
             log: NodeLog::default(),
@@ -156,6 +163,7 @@ impl Nodes {
                 .with_usual_lease(ttl.saturating_add(config.drift.allowance(ttl))),
             last_voters: NodeSet::EMPTY,
             stalled: NodeSet::EMPTY,
+            late: NodeSet::EMPTY,
             clocks: Clocks::new(config, quorum),
             starting_since: Some(now),
             starting_until: None,
@@ -190,6 +198,12 @@ impl Nodes {
     /// The nodes that have a connection, even a silent one.
     pub(super) fn connected(&self) -> NodeSet {
         self.select(|node| matches!(node.link, ConnectionState::Ready | ConnectionState::Silent))
+    }
+
+    /// The nodes that are not ready, but worth waiting for.
+    fn expected(&self) -> NodeSet {
+        self.select(|node| matches!(node.link, ConnectionState::Connecting(_)))
+            .or(self.late)
     }
 
     /// The nodes that are not ready yet, and have not failed either.
@@ -239,7 +253,7 @@ impl Nodes {
         if self.is_rejected() {
             return Availability::Available;
         }
-        let connecting = self.select(|node| matches!(node.link, ConnectionState::Connecting(_)));
+        let connecting = self.expected();
         let candidates = ready.or(connecting);
         // A node that has never answered may turn out to have a vote. Its answer may also confirm that the whole set of
         // nodes is new, which gives the other nodes their votes.
@@ -295,7 +309,7 @@ impl Nodes {
 
     /// Whether [`Nodes::all_have_their_data`] holds, or may hold when the connections that are being made are ready.
     pub(super) fn may_attach(&mut self, now: Instant) -> bool {
-        let connecting = self.select(|node| matches!(node.link, ConnectionState::Connecting(_)));
+        let connecting = self.expected();
         self.ready()
             .and(self.roster.with_own_data(now))
             .or(connecting)
@@ -355,7 +369,10 @@ impl Nodes {
     }
 
     fn silence(&self, node: usize, now: Instant) -> Fault {
-        let silence = self.node_timeout + now.since(self.nodes[node].since);
+        let mut silence = now.since(self.nodes[node].since);
+        if !self.late.contains(node) {
+            silence += self.node_timeout;
+        }
         let detail = format!("no answer for {} ms", silence.as_millis());
         let mut fault = Fault::new(FaultKind::Timeout, detail);
         fault.attribute(self.nodes[node].primary.as_ref());
@@ -432,7 +449,9 @@ impl Nodes {
     }
 
     pub(super) fn set_link(&mut self, node: usize, link: ConnectionState, now: Instant) {
-        if !matches!(link, ConnectionState::Down(_)) {
+        if let ConnectionState::Down(_) = link {
+            self.set_latency(node, Duration::ZERO);
+        } else {
             self.stalled.remove(node);
         }
         if let ConnectionState::Connecting(_) | ConnectionState::Down(_) = link {

@@ -10,10 +10,8 @@
 //! - **Extensions are paced** over the round trip, so that a new call never finds thousands ahead of it at the nodes.
 //! - **No round starts while extensions are overdue.** The client then holds as many locks as it can keep alive.
 //!
-//! Rounds start in order of arrival. In a standing backlog, the oldest caller is the one with the least time left. Its round
-//! would be rolled back and make the next caller just as late, so that nobody got a lock. A caller whose `wait` leaves no
-//! time for a round is therefore refused without one. A caller's own timeout shows only when it abandons its round, and
-//! then a few of the newest rounds go first.
+//! The [`Backlog`] orders the rounds. If a caller's `wait` leaves it no time for a round, it is refused without one,
+//! since that round would be rolled back and make the next caller just as late.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -25,9 +23,12 @@ use crate::clock::Instant;
 use crate::error::Overload;
 use crate::hash::FastSet;
 
+mod backlog;
 mod pacer;
 mod window;
 
+use backlog::Backlog;
+pub(super) use backlog::Place;
 use pacer::Pacer;
 pub(super) use window::Sample;
 use window::Window;
@@ -69,9 +70,7 @@ struct QueuedExtension {
 pub(crate) struct Scheduler {
     extensions: BinaryHeap<Reverse<QueuedExtension>>,
     releases: VecDeque<LockId>,
-    rounds: VecDeque<LockId>,
-    /// How many rounds are taken from the back of `rounds` before the oldest is served again.
-    newest_first: usize,
+    rounds: Backlog,
     /// A backlog starts no round for the callers that must be answered by this time.
     shed_until: Instant,
     /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
@@ -110,9 +109,6 @@ const QUANTA_PER_TIMEOUT: u32 = 32;
 /// kept for outages.
 const SLACK_SHARE: u32 = 16;
 
-/// This many of the newest rounds go first for each abandoned one. That bounds the share of wasted rounds.
-const NEWEST_PER_ABANDONED: usize = 8;
-
 /// `prune` tolerates this many abandoned rounds before it sweeps the queue.
 const PRUNE_SLACK: usize = 256;
 
@@ -121,8 +117,7 @@ impl Scheduler {
         Scheduler {
             extensions: BinaryHeap::new(),
             releases: VecDeque::new(),
-            rounds: VecDeque::new(),
-            newest_first: 0,
+            rounds: Backlog::default(),
             shed_until: Instant::from_nanos(0),
             attachments: VecDeque::new(),
             in_flight: [0; 2],
@@ -161,8 +156,11 @@ impl Scheduler {
         !self.releases.is_empty()
     }
 
-    pub(super) fn push_round(&mut self, lock: LockId) {
-        self.rounds.push_back(lock);
+    pub(super) fn push_round(&mut self, lock: LockId, now: Instant) {
+        self.rounds.places.push_back(Place {
+            lock,
+            queued_at: now,
+        });
     }
 
     pub(super) fn push_attachment(&mut self, lock: LockId) {
@@ -170,25 +168,31 @@ impl Scheduler {
     }
 
     fn has_round(&self, can: Capability) -> bool {
-        can.grant && !self.rounds.is_empty() || can.attach && !self.attachments.is_empty()
+        can.grant && !self.rounds.places.is_empty() || can.attach && !self.attachments.is_empty()
     }
 
     /// Takes the next round, if the nodes can decide it.
-    fn next_round(&mut self, can: Capability) -> Option<LockId> {
+    fn next_round(
+        &mut self,
+        can: Capability,
+        is_current: impl Fn(&Place) -> bool,
+    ) -> Option<LockId> {
         self.renewal_was_last = false;
         if can.grant {
             self.attachments.clear();
-            if self.newest_first > 0 {
-                self.newest_first -= 1;
-                return self.rounds.pop_back();
-            }
-            return self.rounds.pop_front();
+            return self.rounds.pop(is_current);
         }
         can.attach.then(|| self.attachments.pop_front()).flatten()
     }
 
     /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
-    pub(super) fn next(&mut self, can: Capability, now: Instant) -> Option<Job> {
+    /// `is_current` says whether a lock still waits for the round that has this place.
+    pub(super) fn next(
+        &mut self,
+        can: Capability,
+        is_current: impl Fn(&Place) -> bool,
+        now: Instant,
+    ) -> Option<Job> {
         self.resume_at = None;
         if can.extend {
             self.window.track_use(self.in_flight(), now);
@@ -198,7 +202,7 @@ impl Scheduler {
         }
         // Without a quorum extensions and rounds are not worth sending.
         let extension = can.extend.then(|| self.next_extension(now)).flatten();
-        let job = extension.or_else(|| self.next_call(can, now))?;
+        let job = extension.or_else(|| self.next_call(can, is_current, now))?;
         self.in_flight[job.class() as usize] += 1;
         Some(job)
     }
@@ -233,7 +237,12 @@ impl Scheduler {
         first.is_some_and(|Reverse(first)| first.overdue_at <= now)
     }
 
-    fn next_call(&mut self, can: Capability, now: Instant) -> Option<Job> {
+    fn next_call(
+        &mut self,
+        can: Capability,
+        is_current: impl Fn(&Place) -> bool,
+        now: Instant,
+    ) -> Option<Job> {
         let is_behind = self.is_behind(can, now);
         if is_behind {
             self.overdue_at = Some(now);
@@ -244,7 +253,7 @@ impl Scheduler {
             return None;
         }
         let release = self.releases.pop_front().map(Job::Release);
-        release.or_else(|| self.next_round(can).map(Job::Round))
+        release.or_else(|| self.next_round(can, is_current).map(Job::Round))
     }
 
     /// Whether a job that waits in `class` may start.
@@ -299,12 +308,9 @@ impl Scheduler {
         limit <= self.shed_until
     }
 
-    /// The last caller of a round in flight has left.
-    pub(super) fn on_round_abandoned(&mut self) {
-        self.newest_first = self
-            .rounds
-            .len()
-            .min(self.newest_first + NEWEST_PER_ABANDONED);
+    /// See [`Backlog::on_abandoned`].
+    pub(super) fn on_round_abandoned(&mut self, arrived: Instant) {
+        self.rounds.on_abandoned(arrived);
     }
 
     /// Whether an extension has been overdue at any time since `since`.
@@ -334,18 +340,19 @@ impl Scheduler {
     }
 
     /// Drops abandoned rounds once there are many, as happens when callers come and go during an outage.
-    /// `ready` says whether a lock still waits for its round.
-    pub(super) fn prune(&mut self, locks: usize, ready: impl Fn(LockId) -> bool) {
-        if self.rounds.len() > PRUNE_SLACK + 2 * locks {
+    pub(super) fn prune(&mut self, locks: usize, is_current: impl Fn(&Place) -> bool) {
+        if self.rounds.places.len() > PRUNE_SLACK + 2 * locks {
             let mut seen = FastSet::default();
-            self.rounds.retain(|&lock| ready(lock) && seen.insert(lock));
+            self.rounds
+                .places
+                .retain(|place| is_current(place) && seen.insert(place.lock));
             self.attachments.retain(|lock| seen.remove(lock));
         }
     }
 
     /// The locks that wait for their round.
     pub(super) fn rounds(&self) -> impl Iterator<Item = LockId> {
-        self.rounds.iter().copied()
+        self.rounds.places.iter().map(|place| place.lock)
     }
 
     /// Ends a job, and adapts the window to its latency.

@@ -7,8 +7,9 @@ use hashbrown::HashTable;
 use slab::Slab;
 
 use super::command::HoldId;
-use super::entry::{Lease, LockEntry};
+use super::entry::{Lease, LockEntry, State};
 use super::id::LockId;
+use super::scheduler::Place;
 use super::waiters::Waiters;
 use crate::clock::Instant;
 use crate::proto::OwnerToken;
@@ -115,6 +116,12 @@ impl LockTable {
     /// Whether the entry's current timer is set for `at`. A timer for any other time is obsolete.
     pub(super) fn has_timer(&self, id: LockId, at: Instant) -> bool {
         self.get(id).is_some_and(|entry| entry.timer == at)
+    }
+
+    /// Whether the lock still waits for the round that has this place in the backlog.
+    pub(super) fn is_ready_at(&self, place: &Place) -> bool {
+        let state = self.get(place.lock).map(|entry| &entry.state);
+        matches!(state, Some(State::Ready(since)) if *since <= place.queued_at)
     }
 
     /// Whether this client already holds, or is attaching, a lease with this owner token. The entry that is about to

@@ -4,6 +4,7 @@ use std::fmt;
 use std::mem::discriminant;
 use std::time::Duration;
 
+use super::overload::timeout_advice;
 use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason, Source};
 
 /// The further nodes of a group are counted instead of named if their names are longer than this.
@@ -93,8 +94,26 @@ impl<'a> Failures<'a> {
         Ok(())
     }
 
+    /// The latency that the client must allow for a quorum, if enough of the failed nodes are only slow.
+    fn latency(&self) -> Option<Duration> {
+        let latency = |fault: &Fault| match fault.known_cause()? {
+            Cause::Latency(latency) => Some(*latency),
+            _ => None,
+        };
+        let mut latencies: Vec<_> = self.faults().filter_map(latency).collect();
+        latencies.sort_unstable();
+        latencies.get(self.missing().checked_sub(1)?).copied()
+    }
+
     /// Writes what ends the outage. A repair is offered instead of the wait only if it can restore a quorum sooner.
     fn write_remedy(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(latency) = self.latency() {
+            let (millis, advice) = (latency.as_millis(), timeout_advice(latency));
+            return write!(
+                f,
+                "; the servers last took {millis} ms to answer: if that is usual, {advice}"
+            );
+        }
         let broken = || self.faults().filter(|fault| pending_vote(fault).is_none());
         let repair = broken().find_map(repair);
         let (Some(_), Some((why, _))) = (self.retry_after(), self.faults().find_map(pending_vote))

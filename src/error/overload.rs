@@ -20,14 +20,17 @@ pub(crate) enum Overload {
     /// The servers' latency is so close to the node timeout that few requests may be in flight.
     #[error(
         "the servers take {:.0} ms to answer, which is too close to `node_timeout` for this many calls; \
-         unless they are saturated, set node_timeout = \"{}ms\"",
+         unless they are saturated, {}",
         .0.as_secs_f64() * 1e3,
-        ample_timeout_millis(*.0)
+        timeout_advice(*.0)
     )]
     Latency(Duration),
 }
 
-/// A round node timeout at which this latency does not limit the requests in flight.
-fn ample_timeout_millis(latency: Duration) -> u128 {
-    (3 * latency.as_millis()).next_multiple_of(100)
+/// Advises a round node timeout at which this latency does not limit the requests in flight, and a TTL that leaves time
+/// for such a timeout, an extension and the command's grace.
+pub(super) fn timeout_advice(latency: Duration) -> String {
+    let timeout = (3 * latency.as_millis()).max(1).next_multiple_of(100);
+    let ttl = (2 * timeout).div_ceil(1_000);
+    format!("set node_timeout = \"{timeout}ms\", with a ttl of at least \"{ttl}s\"")
 }

@@ -141,6 +141,8 @@ pub(crate) enum Cause {
     NoStandby,
     /// The node's restart delay is running, and ends after `left`.
     NoVote { why: NoVote, left: Duration },
+    /// The node answers, but its latest reply took this long.
+    Latency(Duration),
     /// The lookup of the host name is still running.
     SlowLookup,
     /// The client's first attempt to connect is still running.

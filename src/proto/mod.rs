@@ -317,6 +317,10 @@ pub(crate) enum Event {
     /// Requests have had no answer for longer than the node timeout: new grants are refused at once,
     /// until [`Event::Responsive`], [`Event::Disconnected`] or [`Event::Down`].
     Silent,
+    /// Whether callers still wait for the node, although a holder's shorter timeout has found it silent.
+    Late(bool),
+    /// The time that a store took for a batch with a caller's or a holder's request, in any number of round trips.
+    BatchTook(Duration),
     /// Follows [`Event::Disconnected`] if the connection is still open. Like a silent one, it may take extensions.
     Stalled,
     /// The node answers again.

@@ -58,8 +58,8 @@ pub(crate) enum State {
     Free,
     /// The first caller waits for its next round.
     Waiting(Sleep),
-    /// The first caller's round waits in the scheduler.
-    Ready,
+    /// The first caller's round has waited in the scheduler since this time.
+    Ready(Instant),
     /// A round is in flight.
     Acquiring(Box<PendingRound>),
     Held(Box<Lease>),
@@ -84,7 +84,7 @@ impl LockEntry {
     /// When the entry next needs a timer.
     pub(super) fn next_due(&self) -> Instant {
         let state = match &self.state {
-            State::Free | State::Ready => Instant::FAR,
+            State::Free | State::Ready(_) => Instant::FAR,
             State::Waiting(sleep) => sleep.until,
             State::Acquiring(round) => round.next_due(),
             State::Held(lease) => lease.next_due(),

@@ -125,11 +125,13 @@ impl Refusal {
 
     /// The error for a call that consists of a single round.
     pub(crate) fn into_round_error(
-        self,
+        mut self,
         spec: &Spec,
         started: Instant,
         common: &CommonState,
     ) -> AcquireError {
+        let timeout = spec.terms.timing.node_timeout();
+        common.nodes.explain_timeouts(&mut self.votes, timeout);
         Attempt {
             headline: self.headline(None, common),
             resource: spec.resource().into(),
@@ -145,12 +147,14 @@ impl Refusal {
 
     /// The error for `waiter`. `held_here` says that another caller of this client holds the lock.
     pub(crate) fn into_error(
-        self,
+        mut self,
         waiter: &Waiter,
         held_here: bool,
         common: &CommonState,
         now: Instant,
     ) -> AcquireError {
+        let timeout = waiter.spec.terms.timing.node_timeout();
+        common.nodes.explain_timeouts(&mut self.votes, timeout);
         let headline = self.headline(self.overload(waiter, common), common);
         Attempt {
             headline,

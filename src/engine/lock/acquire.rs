@@ -125,8 +125,10 @@ impl LockContext<'_> {
 
     /// Asks the scheduler for a round, which starts when the nodes have capacity for it.
     pub(super) fn schedule_round(&mut self, now: Instant) {
-        self.entry.state = State::Ready;
-        self.common.scheduler.push_round(self.id);
+        if !matches!(self.entry.state, State::Ready(_)) {
+            self.entry.state = State::Ready(now);
+        }
+        self.common.scheduler.push_round(self.id, now);
         self.schedule_attachment(now);
         if self.common.nodes.is_unavailable(now) {
             self.fail_impatient(now);
@@ -135,7 +137,7 @@ impl LockContext<'_> {
 
     /// Refuses the first callers for as long as a backlog has left them no time for the round that is about to start.
     pub(in crate::engine) fn shed_late_callers(&mut self, now: Instant) {
-        while matches!(self.entry.state, State::Ready)
+        while matches!(self.entry.state, State::Ready(_))
             && let Some(id) = self.entry.queue.first()
             && let Some(first) = self.common.waiters.get(id)
             && self.common.scheduler.sheds(first.answer_by, now)
@@ -147,7 +149,7 @@ impl LockContext<'_> {
     /// Asks all nodes for the lock on behalf of the first caller (P1). `is_duplicate` says that the caller has a
     /// ticket for a lease that this client already holds.
     pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
-        let is_ready = matches!(self.entry.state, State::Ready);
+        let is_ready = matches!(self.entry.state, State::Ready(_));
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
             return self.common.scheduler.skipped(JobClass::Calls);
@@ -248,6 +250,7 @@ impl LockContext<'_> {
                 Some(refusal) if refusal.why() != Shortfall::Contended => RoundOutcome::Failed {
                     started: round.started(),
                     expires: round.expires(),
+                    asked: round.tally().rollback_nodes(),
                     votes: refusal.votes().into(),
                 },
                 _ => {
@@ -359,15 +362,15 @@ impl LockContext<'_> {
         if !waiter.has_ticket() {
             self.common.outbox.count(Meter::GaveUp(Ended::Cancelled));
         }
-        self.end_unwanted_round(now);
+        self.end_unwanted_round(waiter.entered, now);
     }
 
-    /// Rolls back the round in flight, if its last caller has left.
-    pub(super) fn end_unwanted_round(&mut self, now: Instant) {
+    /// Rolls back the round in flight, if its last caller has left. That caller had `arrived` at the given time.
+    pub(super) fn end_unwanted_round(&mut self, arrived: Instant, now: Instant) {
         if self.entry.queue.first().is_none()
             && let Some(round) = self.end_round(now)
         {
-            self.common.scheduler.on_round_abandoned();
+            self.common.scheduler.on_round_abandoned(arrived);
             self.roll_back(&round, now);
             self.on_queue_empty(now);
             self.resume_queue(now);

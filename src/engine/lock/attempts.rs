@@ -26,7 +26,7 @@ impl LockContext<'_> {
         // The result of the caller's round counts the attempt. The sleep may be that of a caller that has left.
         match self.entry.state {
             State::Waiting(_) => self.end_wait(now),
-            State::Ready if self.common.nodes.is_unavailable(now) => self.fail_impatient(now),
+            State::Ready(_) if self.common.nodes.is_unavailable(now) => self.fail_impatient(now),
             _ => {}
         }
     }

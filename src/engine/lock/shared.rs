@@ -70,9 +70,9 @@ impl LockContext<'_> {
     }
 
     /// Receives a reader in its new entry.
-    pub(in crate::engine) fn admit_reader(&mut self, reader: Unqueued) {
+    pub(in crate::engine) fn admit_reader(&mut self, reader: Unqueued, now: Instant) {
         self.enqueue(reader, Position::Back);
-        self.entry.state = State::Ready;
+        self.entry.state = State::Ready(now);
     }
 
     /// Serves the callers that waited for the result of a round, after that round has ended without a refusal.

@@ -88,7 +88,7 @@ impl LockContext<'_> {
             self.entry.overdue.extend(self.entry.queue.first());
         }
         self.enqueue(waiter, Position::Front);
-        if matches!(self.entry.state, State::Ready) {
+        if matches!(self.entry.state, State::Ready(_)) {
             self.schedule_attachment(now);
         }
     }

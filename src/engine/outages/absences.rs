@@ -68,7 +68,7 @@ impl Absences {
         let unready = common.quorum.all().minus(common.nodes.ready());
         self.failed = self.failed.and(unready);
         for node in unready.minus(self.failed).iter() {
-            self.lengths[node] = if self.awaited.contains(node) {
+            self.lengths[node] = if self.awaited.minus(common.nodes.late()).contains(node) {
                 self.lengths[node] + passed
             } else {
                 Duration::ZERO

@@ -36,6 +36,7 @@ impl FailedRounds {
         let RoundOutcome::Failed {
             started,
             expires,
+            asked,
             ref votes,
         } = *outcome
         else {
@@ -54,7 +55,10 @@ impl FailedRounds {
                 }
                 Vote::Failed(fault) if fault.is_silence() && absent.contains(node) => silent += 1,
                 Vote::Failed(fault) if fault.is_silence() => {
-                    silent += usize::from(counts_silence && !fault.is_after_idle());
+                    // The round may have skipped a node that was about to reconnect.
+                    silent += usize::from(
+                        counts_silence && asked.contains(node) && !fault.is_after_idle(),
+                    );
                 }
                 Vote::Failed(fault) if concerns_all_names(node, fault, common) => refusing += 1,
                 _ => {}

@@ -78,10 +78,15 @@ impl UnlockedLog {
         common: &mut CommonState,
         now: Instant,
     ) {
+        let timeout = common.config.node_timeout;
         if let Some(votes) = rounds.cause() {
-            self.cause = describe(votes, common);
+            self.cause = describe(votes, timeout, common);
         } else if !common.quorum.reached_by(absences::present(common, now)) {
-            self.cause = describe(Refusal::no_quorum(&mut common.nodes, now).votes(), common);
+            self.cause = describe(
+                Refusal::no_quorum(&mut common.nodes, now).votes(),
+                timeout,
+                common,
+            );
         }
     }
 
@@ -91,7 +96,7 @@ impl UnlockedLog {
             |votes: &[Vote]| votes.iter().filter_map(Vote::fault).count() > common.quorum.spare();
         let why = match &self.last_failure {
             Some((votes, at)) if now.since(*at) < common.config.patience && has_fault(votes) => {
-                describe(votes, common)
+                describe(votes, spec.terms.timing.node_timeout(), common)
             }
             _ => format!(
                 "the servers take {:.0?} to answer; run `quorumlock check`",
@@ -106,8 +111,14 @@ impl UnlockedLog {
 }
 
 /// Names the nodes that have failed, with their faults and a remedy.
-pub(in crate::engine) fn describe(votes: &[Vote], common: &CommonState) -> String {
-    let nodes = common.config.names.iter().zip(votes);
+pub(in crate::engine) fn describe(
+    votes: &[Vote],
+    timeout: Duration,
+    common: &CommonState,
+) -> String {
+    let mut votes = votes.to_vec();
+    common.nodes.explain_timeouts(&mut votes, timeout);
+    let nodes = common.config.names.iter().zip(&votes);
     let failed = nodes.filter_map(|(name, vote)| match vote {
         Vote::Failed(fault) => Some((&**name, fault)),
         _ => None,

@@ -20,14 +20,14 @@ const fn ms(millis: u64) -> Duration {
 }
 
 fn start_all(scheduler: &mut Scheduler, now: Instant) -> Vec<Job> {
-    std::iter::from_fn(|| scheduler.next(ALL, now)).collect()
+    std::iter::from_fn(|| scheduler.next(ALL, |_| true, now)).collect()
 }
 
 #[test]
 fn extensions_go_before_releases_and_releases_before_grants() {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     let [asked, released, extended] = [0, 1, 2].map(LockId);
-    scheduler.push_round(asked);
+    scheduler.push_round(asked, START);
     scheduler.push_release(released);
     scheduler.push_extension(extended, Instant::FAR, START);
     let expected = [
@@ -42,16 +42,25 @@ fn extensions_go_before_releases_and_releases_before_grants() {
 fn abandoned_round_lets_only_a_few_new_rounds_pass() {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     let mut order = |abandons_in_backlog: bool| {
-        scheduler.on_round_abandoned();
-        (0..10).for_each(|lock| scheduler.push_round(LockId(lock)));
+        scheduler.on_round_abandoned(START);
+        (0..10).for_each(|lock| scheduler.push_round(LockId(lock), START));
         if abandons_in_backlog {
-            scheduler.on_round_abandoned();
+            scheduler.on_round_abandoned(START);
         }
         start_all(&mut scheduler, START)
     };
     let rounds = |locks: [u32; 10]| locks.map(|lock| Job::Round(LockId(lock)));
     assert_eq!(order(true), rounds([9, 8, 7, 6, 5, 4, 3, 2, 0, 1]));
     assert_eq!(order(false), rounds([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]));
+}
+
+#[test]
+fn abandoned_newcomer_lets_no_round_pass() {
+    let mut scheduler = Scheduler::new(5, TIMEOUT);
+    (0..3).for_each(|lock| scheduler.push_round(LockId(lock), START));
+    scheduler.on_round_abandoned(START.after(ms(1)));
+    let next = scheduler.next(ALL, |place| place.lock != LockId(0), START);
+    assert_eq!(next, Some(Job::Round(LockId(1))));
 }
 
 #[test]
@@ -92,7 +101,7 @@ fn earliest_deadline_is_extended_first() {
     let mut scheduler = with_many_extensions();
     scheduler.push_extension(LockId(10_000), START.after(TTL / 10), START);
     assert_eq!(
-        scheduler.next(ALL, START),
+        scheduler.next(ALL, |_| true, START),
         Some(Job::Extension(LockId(10_000)))
     );
 }
@@ -100,10 +109,10 @@ fn earliest_deadline_is_extended_first() {
 #[test]
 fn rounds_pass_waiting_extensions_until_those_are_overdue() {
     let (mut scheduler, lock) = (with_many_extensions(), LockId(0));
-    scheduler.push_round(lock);
+    scheduler.push_round(lock, START);
     assert!(start_all(&mut scheduler, START).contains(&Job::Round(lock)));
     scheduler.push_release(lock);
-    scheduler.push_round(lock);
+    scheduler.push_round(lock, START);
     assert_eq!(
         start_all(&mut scheduler, START.after(TTL / 4)),
         [Job::Release(lock)]
@@ -151,12 +160,12 @@ impl Client {
         match job {
             Job::Round(lock) if !answered => {
                 report.timeouts += 1;
-                self.scheduler.push_round(lock);
+                self.scheduler.push_round(lock, START);
             }
             Job::Round(PAIRS) => self.scheduler.push_release(PAIRS),
             Job::Release(lock) => {
                 report.pairs_a_second += 1;
-                self.scheduler.push_round(lock);
+                self.scheduler.push_round(lock, START);
             }
             Job::Round(lock) => {
                 report.newly_held += 1;
@@ -203,8 +212,8 @@ impl Model {
     /// Adds a client that asks for `locks` locks to keep, and has `tasks` tasks that acquire and release.
     fn add_client(&mut self, locks: u32, tasks: u32) {
         let mut scheduler = Scheduler::new(5, TIMEOUT);
-        (0..locks).for_each(|lock| scheduler.push_round(LockId(lock)));
-        (0..tasks).for_each(|_| scheduler.push_round(PAIRS));
+        (0..locks).for_each(|lock| scheduler.push_round(LockId(lock), START));
+        (0..tasks).for_each(|_| scheduler.push_round(PAIRS, START));
         self.clients.push(Client {
             scheduler,
             in_flight: VecDeque::new(),
@@ -242,7 +251,7 @@ impl Model {
                 client.scheduler.push_extension(lock, deadline, now);
             }
             let earlier = client.in_flight.len();
-            while let Some(job) = client.scheduler.next(ALL, now) {
+            while let Some(job) = client.scheduler.next(ALL, |_| true, now) {
                 self.busy_until = self.busy_until.max(now).after(self.service);
                 client
                     .in_flight
@@ -263,7 +272,7 @@ fn distance_does_not_limit_the_calls_in_flight() {
         let mut model = Model::new(round_trip, 50_000);
         model.add_client(0, 1);
         model.run(1);
-        (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS));
+        (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS, START));
         // The slow start takes up to four round trips.
         model.run(1);
         let limit = 500 * 1000 / (2 * round_trip);
@@ -314,7 +323,7 @@ fn window_grows_back_on_a_route_near_or_beyond_the_target() {
         model.add_client(0, 1);
         model.run(1);
         model.round_trip = ms(round_trip);
-        (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS));
+        (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS, START));
         model.run(12);
         let limit = 500 * 1000 / (2 * round_trip);
         assert!(model.run(4).pairs_a_second > limit * 3 / 4);

@@ -40,7 +40,8 @@ fn failed_nodes_are_blamed_only_if_they_leave_no_quorum() {
         (Vote::Failed(refused()), "refused"),
     ] {
         let votes = [Vote::Granted, second, Vote::Failed(refused())];
-        let cause = outages::logs::describe(&votes, &scene.engine.common);
+        let common = &scene.engine.common;
+        let cause = outages::logs::describe(&votes, common.config.node_timeout, common);
         assert!(cause.contains(expected), "{cause}");
     }
 }
