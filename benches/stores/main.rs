@@ -1,6 +1,7 @@
 //! quorumlock beside each store's usual client, on the same servers, which sync their logs to disk.
 
 mod compare;
+mod distance;
 mod etcd;
 mod etcd_bare;
 mod postgres;
@@ -13,6 +14,9 @@ use harness::table::header;
 type Store = fn() -> String;
 
 fn main() {
+    if std::env::args().any(|argument| argument == "distance") {
+        return distance::run();
+    }
     let stores = harness::chosen::<Store>(&[
         ("postgres", postgres::run),
         ("etcd", etcd::run),
