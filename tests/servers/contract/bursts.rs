@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorumlock::Client;
-use support::helpers::{MS, block_on, take};
+use support::helpers::{EVENTS_LIMIT, MS, block_on, take};
 
 use super::fixture::{Fixture, TTL};
 
 const CALLS: usize = 500;
+/// It fits into the longest session of the tests' ZooKeeper.
+const LEASE: Duration = Duration::from_secs(50);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The commits on PostgreSQL that have waited for the disk since the last call, or `None` on another store.
@@ -51,8 +53,11 @@ pub fn bursts_of_records_fail_no_call(fixture: &Fixture) {
     if let Fixture::Postgres(server) | Fixture::Pooled(_, server) = fixture {
         crate::postgres::commits::count(server);
     }
-    let client =
-        &fixture.client_with(|config| config.max_ttl(30 * TTL).ttl(30 * TTL).node_timeout(7 * TTL));
+    // A try may queue behind a whole burst, which takes a busy machine many seconds on etcd and ZooKeeper.
+    let client = &fixture.client_with(|config| {
+        let config = config.max_ttl(LEASE).ttl(LEASE);
+        config.node_timeout(20 * TTL).wait(EVENTS_LIMIT)
+    });
     let job = async |name| {
         let job = client.lock(name).once_per(HOUR);
         assert_eq!(
@@ -86,13 +91,13 @@ pub fn bursts_of_records_fail_no_call(fixture: &Fixture) {
         assert!(client.release_ticket(&ticket).await.unwrap());
     };
     let cooldown = async |name| {
-        let lock = client.lock(name).at_least(30 * TTL);
+        let lock = client.lock(name).at_least(LEASE);
         lock.run(async |_held| ()).await.unwrap();
     };
     let force = async |name| assert!(client.force_release(name).await.unwrap().was_held);
     block_on(async {
         // A new cluster of Redis 6.2 has no votes for `restart_delay`.
-        drop(client.lock("first").wait(60 * TTL).await.unwrap());
+        drop(client.lock("first").await.unwrap());
         let held = take(client, "held").await;
         burst(fixture, client, "once_per", job).await;
         burst(fixture, client, "forget_mark", forget).await;
