@@ -156,6 +156,15 @@ fn compose_gets_a_local_image_only_if_the_pull_fails() {
     );
 }
 
+#[test]
+fn cluster_names_an_unknown_command_or_node() {
+    let script = "for words in 'stop 1' 'kill 7' 'up 1'; do scripts/cluster $words 2>&1 | sed 's/ *[;(].*//'; done";
+    assert_prints(
+        script,
+        "cluster: no such command: stop\ncluster: there is no node 7\ncluster: up does not take 1\n",
+    );
+}
+
 fn assert_prints(script: &str, expected: &str) {
     let output = Command::new("bash")
         .args(["-c", script])
