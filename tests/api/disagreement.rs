@@ -57,7 +57,7 @@ async fn check_names_the_setting_and_both_values() {
             let (ours, theirs) = (values[index], values[1 - index]);
             let found = findings(client, severity).await;
             assert!(
-                found.contains(&format!("{setting} is {ours} here, but {theirs} ")),
+                found.contains(&format!("a client used {setting} = {theirs} ({ours} here)")),
                 "{setting}: {found}"
             );
             assert_eq!(client.check().await.good, severity == Note);
@@ -116,10 +116,7 @@ async fn lease_beyond_max_ttl_is_reported() {
     assert_eq!(status.exceeded_max_ttl, Some(secs(60)));
     assert!(status.to_string().contains("max_ttl"), "{status}");
     let warnings = findings(&client, Severity::Warning).await;
-    assert!(
-        warnings.contains("max_ttl is 1m here, but 10m"),
-        "{warnings}"
-    );
+    assert!(warnings.contains("max_ttl = 10m (1m here)"), "{warnings}");
     // The lease itself is only a note, since `long_leases` leaves the same key.
     let found = findings(&client, Severity::Note).await;
     assert!(

@@ -150,7 +150,7 @@ fn check_says_when_an_old_setting_expires() {
         let task = world.spawn(process, async move { client.check().await });
         let report = finish(&world, &task, ms(10_000));
         let seconds = report.findings.iter().find_map(|finding| {
-            let (_, time) = finding.remedy.split_once("the old value expires in ")?;
+            let (_, time) = finding.measured.split_once(" expire in ")?;
             time.strip_suffix(" s")?.parse().ok()
         });
         assert_eq!(report.good, seconds.is_none(), "{report}");

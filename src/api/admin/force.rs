@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::verdict::{self, NodeKey, faults};
+use super::verdict::{self, NodeKey, causes, faults};
 use super::{KeyState, OwnerId};
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
@@ -175,7 +175,7 @@ impl ForcedRelease {
     /// gives up at its next extension, or if no owner can have had a quorum. Otherwise a holder may have its remaining
     /// keys on the nodes that did not answer, and its next extension would restore the deleted keys (P7).
     fn is_certain(&self) -> bool {
-        let silent = faults(&self.nodes).len();
+        let silent = faults(&self.nodes).count();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
         let lost = if owner == OwnerId::SHARED {
             // Assume the worst case for a shared holder: it has a key on every node that did not answer, and on only as
@@ -188,7 +188,7 @@ impl ForcedRelease {
     }
 
     fn doubt(&self) -> String {
-        let (name, faults) = (Printable(&self.resource), faults(&self.nodes).join("; "));
+        let (name, faults) = (Printable(&self.resource), causes(&self.nodes));
         match self.nodes.len() {
             1 => format!("lock {name} may still be held: {faults}"),
             all => format!(

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::check::report::{NodeReport, Report};
+use super::check::report::{Finding, NodeReport, Report};
 use super::list::Truncation;
-use super::verdict::faults;
+use super::verdict::causes;
 use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
 use crate::api::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
@@ -21,11 +21,7 @@ impl fmt::Display for Status {
             _ if self.is_reserved() => {
                 write!(f, "lock {name}: reserved for the next waiting client")
             }
-            LockState::Unknown => write!(
-                f,
-                "lock {name}: unknown: {}",
-                faults(&self.nodes).join("; ")
-            ),
+            LockState::Unknown => write!(f, "lock {name}: unknown: {}", causes(&self.nodes)),
             _ if self.exceeded_max_ttl.is_some() => {
                 write!(f, "lock {name}: {}, which exceeds max_ttl", self.state)
             }
@@ -141,7 +137,7 @@ impl fmt::Display for ForcedRelease {
             let nodes = on_nodes(foreign);
             write!(f, "; data that is not a lock is left under its key{nodes}")?;
         }
-        match faults(&self.nodes).join("; ") {
+        match causes(&self.nodes) {
             faults if faults.is_empty() => Ok(()),
             faults => write!(f, "; unknown on {faults}"),
         }
@@ -172,6 +168,10 @@ impl fmt::Display for Report {
         match self.store {
             Some(store) if votes > 0 => writeln!(f, "{store} serves locks\n"),
             Some(store) => writeln!(f, "{store} serves no locks\n"),
+            None if votes < quorum => writeln!(
+                f,
+                "no quorum: {votes} of {nodes} with a vote, {quorum} needed\n"
+            ),
             None => writeln!(
                 f,
                 "{nodes}, quorum {quorum}; {votes} with a vote, {spare} may fail\n"
@@ -180,16 +180,24 @@ impl fmt::Display for Report {
         table(f, &self.nodes, self.store.is_some())?;
         writeln!(f)?;
         if self.findings.is_empty() {
-            return writeln!(f, "nothing to report");
+            return writeln!(f, "all is well");
         }
-        for finding in &self.findings {
-            let place = finding.node.as_ref().map(|node| format!("{node}: "));
+        let mut rest: Vec<_> = self.findings.iter().collect();
+        while let Some(&finding) = rest.first() {
+            let alike = rest.extract_if(.., |other| says_the_same(finding, other));
+            let names: Vec<_> = alike.filter_map(|other| other.node.as_deref()).collect();
+            let place = (!names.is_empty()).then(|| names.join(", ") + ": ");
             let (severity, place) = (finding.severity, place.unwrap_or_default());
             wrapped(f, &format!("{severity:<9}{place}{}", finding.measured))?;
             wrapped(f, &format!("{INDENT}→ {}", finding.remedy))?;
         }
         Ok(())
     }
+}
+
+/// Whether two findings differ at most in their node, and so are printed as one.
+fn says_the_same(one: &Finding, other: &Finding) -> bool {
+    one.severity == other.severity && one.measured == other.measured && one.remedy == other.remedy
 }
 
 fn cells(node: &NodeReport) -> [String; 7] {

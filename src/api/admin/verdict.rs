@@ -167,13 +167,17 @@ pub struct NodeKey {
     pub state: KeyState,
 }
 
-/// Each failed node with its fault.
-pub(super) fn faults(nodes: &[NodeKey]) -> Vec<String> {
-    let faults = nodes.iter().filter_map(|node| match &node.state {
-        KeyState::Failed(fault) => Some(format!("{}: {fault}", node.node)),
+/// The name and the fault of each node that could not be read.
+pub(super) fn faults(nodes: &[NodeKey]) -> impl Iterator<Item = (&str, &Fault)> {
+    nodes.iter().filter_map(|node| match &node.state {
+        KeyState::Failed(fault) => Some((&*node.node, fault)),
         _ => None,
-    });
-    faults.collect()
+    })
+}
+
+/// Describes each of the [`faults`] once.
+pub(super) fn causes(nodes: &[NodeKey]) -> String {
+    Fault::describe_all(faults(nodes)).join("; ")
 }
 
 /// Replaces a missing key with a fault if its node restarted recently. That node may have lost the key, so the lock is

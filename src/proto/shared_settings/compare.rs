@@ -36,7 +36,7 @@ pub(crate) struct Disagreement {
     pub(crate) is_dangerous: bool,
     /// The fingerprint of the other client's settings.
     pub(crate) fingerprint: String,
-    last_seen: Duration,
+    pub(crate) last_seen: Duration,
     /// The time until the nodes forget the other client's settings, unless a client stores them again.
     pub(crate) expires_in: Duration,
 }

@@ -22,7 +22,9 @@ async fn used(config: Config) -> Client {
 async fn differences(client: &Client) -> Vec<String> {
     let findings = client.check().await.findings.into_iter();
     let texts = findings.map(|finding| finding.measured);
-    texts.filter(|text| text.contains(" here, but ")).collect()
+    texts
+        .filter(|text| text.starts_with("a client used "))
+        .collect()
 }
 
 #[tokio::test]
@@ -39,7 +41,7 @@ async fn lists_with_disjoint_majorities_are_reported() {
     for client in [left, right] {
         let found = differences(&client).await;
         assert!(
-            found.len() == 1 && found[0].starts_with("nodes is ["),
+            found.len() == 1 && found[0].starts_with("a client used nodes = ["),
             "{found:?}"
         );
         for port in cluster.ports() {

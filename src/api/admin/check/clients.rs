@@ -11,8 +11,7 @@ use crate::error::Printable;
 use crate::proto::shared_settings::{NodeView, SharedSettings};
 use crate::proto::{AdminOp, AdminReply};
 
-const REMEDY: &str = "give all clients of the same locks the same value, and unrelated applications a prefix each; \
-                      `quorumlock config` shows a host's settings";
+const REMEDY: &str = "give all clients one value, or unrelated applications a prefix each";
 
 impl Client {
     /// The findings about other clients. `report` has the nodes' measurements.
@@ -27,14 +26,20 @@ impl Client {
         let mut findings = self.missing_nodes(report).await.findings(report);
         for found in ours.disagreements(&views) {
             // The time is rounded up, so that the next check is not too early.
-            let remedy = format!(
-                "{REMEDY}. If all clients agree by now, the old value expires in {} s",
+            let measured = format!(
+                "a client used {} = {} ({} here) {} s ago; unless used again, its settings ({}) expire in {} s",
+                found.setting,
+                found.theirs,
+                found.ours,
+                found.last_seen.as_secs(),
+                found.fingerprint,
                 found.expires_in.as_millis().div_ceil(1000)
             );
+            let remedy = format!("if this lasts, {REMEDY}: {}", found.effect);
             findings.push(if found.is_dangerous {
-                Finding::warning(found.to_string(), remedy)
+                Finding::warning(measured, remedy)
             } else {
-                Finding::note(found.to_string(), remedy)
+                Finding::note(measured, remedy)
             });
         }
         if report.votes >= report.quorum {

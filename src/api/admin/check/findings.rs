@@ -229,7 +229,8 @@ impl Case<'_> {
     fn fault(&mut self, node: &NodeReport) {
         if let (Some(left), Some(vote)) = (node.votes_in, &node.no_vote) {
             let measured = if vote.has_begun {
-                format!("no vote for another {}: {}", short(left), vote.why)
+                // The node's row has the time left. Without it, nodes that restarted together share one note.
+                format!("no vote yet: {}", vote.why)
             } else {
                 format!(
                     "no vote until {} after the next acquire: {}",

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::exposure::{Exposure, Leases};
 use super::report::{Finding, Report};
-use super::topology;
+use super::{restarts, topology};
 use crate::api::admin::scan::LISTING;
 use crate::api::admin::text::short;
 use crate::api::broadcast::Broadcaster;
@@ -145,6 +145,7 @@ impl Client {
                     continue;
                 }
             };
+            findings.extend(restarts::cost_note(settings, &report.nodes));
             findings.retain(|finding| !report.findings.contains(finding));
             report.add(findings);
             return Ok(report);

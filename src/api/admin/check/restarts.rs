@@ -14,20 +14,35 @@ pub(super) fn are_independent(settings: &Settings) -> bool {
 
 /// Returns the findings about restarts. Other findings cover a single node and replicated set-ups.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
-    // The persistence of a node that has not answered is unknown, and that node has a finding of its own.
-    let nodes: Vec<_> = nodes.iter().filter(|node| node.round_trips > 0).collect();
-    if !are_independent(settings) || nodes.is_empty() {
+    let Some(nodes) = independent_nodes(settings, nodes) else {
         return Vec::new();
-    }
+    };
     if settings.restart_guard == RestartGuard::Off {
         return vec![unguarded(&nodes)];
     }
-    let mut findings = vec![cost(settings, &nodes)];
+    // `check --restart` states the cost of a restart, but it needs three nodes.
+    let mut findings = Vec::from_iter((settings.nodes.len() < 3).then(|| cost(settings, &nodes)));
     findings.extend(without_aof(settings, &nodes));
     for node in nodes {
         findings.extend(misplaced_trust(settings, node));
     }
     findings
+}
+
+/// The note of `check --restart` on what a restart costs.
+pub(super) fn cost_note(settings: &Settings, nodes: &[NodeReport]) -> Option<Finding> {
+    let nodes = independent_nodes(settings, nodes)?;
+    (settings.restart_guard != RestartGuard::Off).then(|| cost(settings, &nodes))
+}
+
+/// The nodes that have answered, if there are any and they are independent. The persistence of the others is unknown,
+/// and each has a finding of its own.
+fn independent_nodes<'a>(
+    settings: &Settings,
+    nodes: &'a [NodeReport],
+) -> Option<Vec<&'a NodeReport>> {
+    let nodes: Vec<_> = nodes.iter().filter(|node| node.round_trips > 0).collect();
+    (are_independent(settings) && !nodes.is_empty()).then_some(nodes)
 }
 
 /// States the risk of `restart_guard = "off"`. The user has chosen it, so it is only a note.

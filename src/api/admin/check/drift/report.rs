@@ -150,10 +150,7 @@ impl DriftReport {
         } else if self.nodes.iter().any(is_unclear) {
             writeln!(f, "Measure for longer: the error shrinks in proportion.")
         } else if self.good {
-            writeln!(
-                f,
-                "Keep the settings: today's rate is no bound on tomorrow's."
-            )
+            writeln!(f, "No change is needed.")
         } else {
             writeln!(
                 f,

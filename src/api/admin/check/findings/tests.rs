@@ -75,16 +75,13 @@ fn found<'a>(report: &'a Report, words: &str) -> &'a Finding {
     one
 }
 
-/// Whether the report only states what a restart costs.
-fn is_unremarkable(report: &Report) -> bool {
-    report
-        .findings
-        .iter()
-        .all(|finding| finding.measured.starts_with("a restart costs"))
-}
-
 #[test]
 fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
+    let judged = |config: &Config, nodes, change: fn(&mut [Measurement])| {
+        let mut report = judged(config, nodes, change);
+        report.add(restarts::cost_note(&config.check().unwrap(), &report.nodes));
+        report
+    };
     let trusting = config(3).restart_guard(RestartGuard::TrustAof);
     found(&judged(&trusting, 3, |_| {}), "a restart costs no vote");
     let blind = judged(&trusting, 3, |nodes| {
@@ -143,7 +140,7 @@ fn slow_or_skewed_node_does_not_serve() {
 #[test]
 fn healthy_nodes_give_no_findings() {
     let report = judged(&config(5), 5, |_| {});
-    assert!(report.good && is_unremarkable(&report), "{report}");
+    assert!(report.good && report.findings.is_empty(), "{report}");
     assert_eq!((report.quorum, report.votes, report.may_fail), (3, 5, 2));
     let node = &report.nodes[0];
     assert_eq!(
@@ -206,7 +203,7 @@ fn check_shows_cause_and_time_left_of_restart_delay() {
     let report = young(true);
     assert_eq!((report.votes, report.nodes[1].votes_in), (2, Some(left)));
     assert_eq!(
-        found(&report, "no vote for another 50.0 s: it restarted").severity,
+        found(&report, "no vote yet: it restarted").severity,
         Severity::Note
     );
     assert!(
@@ -287,7 +284,7 @@ fn server_limitations_are_reported() {
     found(&server("Redis", "5.0.7"), "by a script");
     for (product, version) in [("Redis", "6.2.0"), ("Redis", "10.0.0"), ("Valkey", "9.0.1")] {
         assert!(
-            is_unremarkable(&server(product, version)),
+            server(product, version).findings.is_empty(),
             "{product} {version}"
         );
     }
@@ -349,9 +346,10 @@ fn restart_guard_off_is_one_note() {
 fn advice_on_max_ttl_has_one_direction() {
     for (seconds, advice, opposite) in [(10, "raise", "lower"), (60, "lower", "raise")] {
         let config = config(3).max_ttl(Duration::from_secs(seconds));
-        let report = judged(&config, 3, |measurements| {
+        let mut report = judged(&config, 3, |measurements| {
             measurements[0].report.aof = Some(false)
         });
+        report.add(restarts::cost_note(&config.check().unwrap(), &report.nodes));
         let advises = |verb| report.to_string().contains(&format!("{verb} max_ttl"));
         assert!(advises(advice) && !advises(opposite), "{report}");
     }
@@ -392,7 +390,7 @@ fn node_timeout_must_cover_two_round_trips() {
         "{two}"
     );
     let patient = slow(&config(3).node_timeout(1220 * MS), 2);
-    assert!(is_unremarkable(&patient), "{patient}");
+    assert!(patient.findings.is_empty(), "{patient}");
 }
 
 #[test]
@@ -463,4 +461,11 @@ fn table_fits_the_terminal_with_long_names() {
         assert!(line.chars().count() <= 80, "{line}\n{text}");
     }
     assert!(text.contains("org:12345"), "{text}");
+}
+
+#[test]
+fn plain_check_states_the_cost_of_a_restart_only_for_two_nodes() {
+    found(&judged(&config(2), 2, |_| {}), "a restart costs");
+    let text = judged(&config(3), 3, |_| {}).to_string();
+    assert!(text.ends_with("\nall is well\n"), "{text}");
 }
