@@ -137,6 +137,8 @@ pub(crate) enum Action {
     ///
     /// The holder may still be running. It learns of the loss at its next extension, and until then
     /// another client can be granted the lock. Prints the previous holder.
+    ///
+    /// For a semaphore it lists the held permits, such as RESOURCE/0. Release each by its own name.
     Release {
         resource: OsString,
         /// Confirm that the lock is taken from its holder
@@ -318,7 +320,7 @@ pub(crate) struct Run {
         value_name = "LINE",
         conflicts_with = "command"
     )]
-    shell_line: Option<OsString>,
+    pub(crate) shell_line: Option<OsString>,
     /// The time between TERM and KILL
     ///
     /// It applies when the lock is being lost, or when the main process has ended under --signal-main. [default: about

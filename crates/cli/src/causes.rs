@@ -1,6 +1,8 @@
 //! Describes the node failures behind an error whose own message does not include them.
 
-use quorumlock::{Client, KeyState, NodeState, NodeStatus, Status};
+use std::collections::BTreeMap;
+
+use quorumlock::{Client, Fault, KeyState, NodeState, NodeStatus, Status};
 
 /// Describes each node that has failed or is still in its restart delay, if the remaining nodes are too few for a
 /// quorum. A node that is still making its first connection does not count as failed.
@@ -42,11 +44,17 @@ pub(crate) async fn explained(text: impl ToString, client: &Client) -> String {
     }
 }
 
-/// Describes each node that could not be read for `status`, with its fault.
+/// Describes the nodes that could not be read for `status`, with each fault once.
 pub(crate) fn unread_nodes(status: &Status) -> String {
     let faults = status.nodes.iter().filter_map(|node| match &node.state {
-        KeyState::Failed(fault) => Some(format!("{}: {fault}", node.node)),
+        KeyState::Failed(fault) => Some((&*node.node, fault)),
         _ => None,
     });
-    faults.collect::<Vec<_>>().join("; ")
+    Fault::describe_all(faults).join("; ")
+}
+
+/// A line for each distinct fault of a listing.
+pub(crate) fn fault_lines(faults: &BTreeMap<String, Fault>) -> String {
+    let causes = Fault::describe_all(faults.iter().map(|(node, fault)| (&**node, fault)));
+    causes.into_iter().map(|cause| cause + "\n").collect()
 }

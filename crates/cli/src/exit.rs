@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use quorumlock::{AcquireError, ConfigError};
+use quorumlock::{AcquireError, ConfigError, Origin};
 
 /// Success; for `status`, the lock is held.
 pub(crate) const OK: u8 = 0;
@@ -42,6 +42,18 @@ impl Failure {
         Failure { code, text }
     }
 
+    /// The library's objection to a value that it got from `argument`.
+    pub(crate) fn of_argument(argument: &str, error: &ConfigError) -> Self {
+        let value = match (error.setting(), error.value()) {
+            // The library shows these values in a form that the user has not typed.
+            ("shared" | "once_for" | "locks", _) | (_, None) => String::new(),
+            ("resource", Some(length)) => format!(" has {length}"),
+            (_, Some(value)) => format!(" = {value}"),
+        };
+        let (problem, remedy) = (error.problem(), error.remedy());
+        Failure::new(USAGE, format!("{argument}{value}: {problem}; {remedy}"))
+    }
+
     /// The `event` field in JSON output.
     pub(crate) fn kind(&self) -> &'static str {
         match self.code {
@@ -52,9 +64,17 @@ impl Failure {
     }
 }
 
+/// A value that the library takes for "set in code" comes from the command line, so the message names its argument.
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Failure::new(USAGE, error)
+        let argument = match error.setting() {
+            _ if *error.origin() != Origin::Code => return Failure::new(USAGE, error),
+            "resource" => "RESOURCE",
+            "locks" => "--also",
+            "expire_after" => "--expire-mark",
+            setting => &format!("--{}", setting.replace('_', "-")),
+        };
+        Failure::of_argument(argument, &error)
     }
 }
 

@@ -10,6 +10,7 @@ use quorumlock::{ClientInfo, KeyState, LockState, Status};
 use serde::Serialize;
 
 use super::causes::unread_nodes;
+use super::layout::escaped;
 
 /// Longer `--label` texts are truncated: a label has room for 256 bytes.
 const MAX_LABEL_CHARS: usize = 120;
@@ -144,21 +145,20 @@ impl fmt::Display for Holder {
             .label
             .as_deref()
             .or(self.program.as_deref())
-            .map(str::escape_debug);
+            .map(escaped);
         let program = self.label.as_ref().and(self.program.as_ref());
         let program = program
-            .map(|name| format!("{} on ", name.escape_debug()))
+            .map(|name| format!("{} on ", escaped(name)))
             .unwrap_or_default();
         let place = self.host.as_deref().zip(self.process);
-        let place =
-            place.map(|(host, process)| format!("{}, process {process}", host.escape_debug()));
+        let place = place.map(|(host, process)| format!("{}, process {process}", escaped(host)));
         match (label, place) {
             (Some(label), Some(place)) => write!(f, "{label} ({program}{place})")?,
             (Some(label), None) => write!(f, "{label}")?,
             (None, place) => f.write_str(&place.unwrap_or_default())?,
         }
         match (&self.until, self.age()) {
-            (Some(until), _) => write!(f, ", done, kept until {}", until.escape_debug()),
+            (Some(until), _) => write!(f, ", done, kept until {}", escaped(until)),
             (None, Some(age)) => write!(f, ", for {}", format_duration(age)),
             (None, None) => Ok(()),
         }
@@ -189,7 +189,7 @@ pub(crate) fn describe_holder(status: &Status) -> String {
             None => "held by readers".to_owned(),
         },
         _ if status.is_reserved() => "reserved for the next waiting client".to_owned(),
-        (LockState::Free, _) => "nobody holds it now".to_owned(),
+        (LockState::Free, _) => "free, but not granted yet".to_owned(),
         (LockState::Split, _) if has_foreign_data => {
             "blocked by data that is not a lock".to_owned()
         }
@@ -198,12 +198,17 @@ pub(crate) fn describe_holder(status: &Status) -> String {
     }
 }
 
+/// On how many nodes the lock has a key.
+pub(crate) fn copies(status: &Status) -> usize {
+    let keys = status.nodes.iter().map(|node| &node.state);
+    keys.filter(|key| matches!(key, KeyState::Lock { .. } | KeyState::Shared { .. }))
+        .count()
+}
+
 /// Describes a lock whose state depends on nodes that could not be read.
 fn describe_unknown(status: &Status) -> String {
-    let keys = status.nodes.iter().map(|node| &node.state);
-    let held = keys.filter(|key| matches!(key, KeyState::Lock { .. } | KeyState::Shared { .. }));
     let (all, unread) = (status.nodes.len(), unread_nodes(status));
-    match held.count() {
+    match copies(status) {
         0 => format!("unknown: {unread}"),
         held => format!(
             "unknown: held on {held} of {all} nodes, and perhaps on those that failed: {unread}"

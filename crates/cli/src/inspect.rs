@@ -12,6 +12,7 @@ use super::exit::{self, Failure};
 use super::grace::Grace;
 use super::holder::Holder;
 use super::out::Out;
+use super::prefix::Prefix;
 use super::settings::effective;
 use super::{permits, progress, table};
 
@@ -50,7 +51,7 @@ pub(crate) async fn status(
     Ok(code)
 }
 
-fn status_json(status: &Status) -> Value {
+pub(crate) fn status_json(status: &Status) -> Value {
     let mut value = serde_json::to_value(status).unwrap_or_default();
     add_holder(&mut value, Holder::of_status(status));
     value
@@ -65,15 +66,10 @@ fn add_holder(lock: &mut Value, holder: Option<Holder>) {
 }
 
 pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8, Failure> {
-    // Users often write a prefix as `night*`, so a trailing `*` is removed. Names with a literal `*` at that position
-    // still match the shorter prefix.
-    let prefix = prefix.as_bytes();
-    let prefix = prefix.strip_suffix(b"*").unwrap_or(prefix);
-    let listing = client.list(prefix).await;
-    if listing.locks.is_empty() && prefix.iter().any(|byte| b"*?[".contains(byte)) {
-        let text =
-            "PREFIX is the beginning of a name, not a pattern: only a * at its end is a wildcard";
-        out.report("warning", text);
+    let prefix = Prefix::new(prefix);
+    let listing = client.list(prefix.bytes).await;
+    if listing.locks.is_empty() {
+        prefix.warn_of_pattern(out);
     }
     let mut value = serde_json::to_value(&listing).unwrap_or_default();
     if let Some(locks) = value["locks"].as_array_mut() {

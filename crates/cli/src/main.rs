@@ -31,6 +31,7 @@ mod marks;
 mod out;
 mod pages;
 mod permits;
+mod prefix;
 mod progress;
 mod release;
 mod run;
@@ -132,11 +133,9 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
         }
         Action::Config { toml: false } => config::config(&settings()?, out),
         Action::Config { toml: true } => config::toml(&settings()?, out),
-        Action::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
-        Action::Sql { fence: true } => {
-            Ok(pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()))
-        }
-        Action::Completions { shell } => Ok(pages::completions(shell)),
+        Action::Sql { fence: false } => pages::put(quorumlock::POSTGRES_TABLE.as_bytes()),
+        Action::Sql { fence: true } => pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()),
+        Action::Completions { shell } => pages::completions(shell),
         Action::Man { subcommand } => pages::man(subcommand.as_deref()),
     }
 }

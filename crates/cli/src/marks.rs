@@ -8,15 +8,18 @@ use humantime::format_rfc3339_seconds as rfc3339;
 use quorumlock::{AcquireError, Client, ForgetError, Mark, Marks};
 use serde_json::json;
 
+use super::causes::fault_lines;
 use super::exit::{self, Failure};
 use super::holder::describe_holder;
 use super::layout::{columns, unwrapped};
 use super::out::Out;
+use super::prefix::Prefix;
 use super::progress;
 use super::table::name;
 
 pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8, Failure> {
-    show(&client.marks(prefix.as_bytes()).await, "", out)
+    let prefix = Prefix::new(prefix);
+    show(&client.marks(prefix.bytes).await, prefix, "", out)
 }
 
 pub(crate) async fn forget(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
@@ -27,7 +30,7 @@ pub(crate) async fn forget(client: &Client, resource: &OsStr, out: Out) -> Resul
     };
     let mark = match progress::during(client.forget_mark(resource), out, waiting).await {
         Ok(mark) => mark,
-        Err(error) => return Ok(failed(&error, out)),
+        Err(error) => return failed(error, out),
     };
     let (text, code) = match &mark {
         Some(mark) => {
@@ -45,24 +48,28 @@ pub(crate) async fn forget_expired(
     prefix: &OsStr,
     out: Out,
 ) -> Result<u8, Failure> {
-    match client.forget_expired_marks(prefix.as_bytes()).await {
-        Ok(forgotten) => show(&forgotten, "forgot ", out),
-        Err(error) => Ok(failed(&error, out)),
+    let prefix = Prefix::new(prefix);
+    match client.forget_expired_marks(prefix.bytes).await {
+        Ok(forgotten) => show(&forgotten, prefix, "forgot ", out),
+        Err(error) => failed(error, out),
     }
 }
 
-fn failed(error: &ForgetError, out: Out) -> u8 {
+fn failed(error: ForgetError, out: Out) -> Result<u8, Failure> {
     let (kind, code) = match error {
         ForgetError::Acquire(AcquireError::Contended(_)) => ("held", exit::HELD),
-        ForgetError::Acquire(AcquireError::Invalid(_)) => ("usage", exit::USAGE),
+        ForgetError::Acquire(AcquireError::Invalid(error)) => return Err(error.into()),
         ForgetError::Acquire(_) => ("unavailable", exit::UNAVAILABLE),
         _ => ("unconfirmed", exit::UNAVAILABLE),
     };
     out.report(kind, error);
-    code
+    Ok(code)
 }
 
-fn show(found: &Marks, verb: &str, out: Out) -> Result<u8, Failure> {
+fn show(found: &Marks, prefix: Prefix<'_>, verb: &str, out: Out) -> Result<u8, Failure> {
+    if found.marks.is_empty() {
+        prefix.warn_of_pattern(out);
+    }
     let mut text = match found.marks.len() {
         1 => format!("{verb}1 mark\n"),
         count => format!("{verb}{count} marks\n"),
@@ -70,9 +77,7 @@ fn show(found: &Marks, verb: &str, out: Out) -> Result<u8, Failure> {
     if !found.complete {
         text.push_str("INCOMPLETE: a read failed, or a limit was reached; there may be more\n");
     }
-    for (node, fault) in &found.faults {
-        text.push_str(&format!("{node}: {fault}\n"));
-    }
+    text.push_str(&fault_lines(&found.faults));
     if !found.marks.is_empty() {
         text.push_str(&format!("\n{}", table(&found.marks)));
     }

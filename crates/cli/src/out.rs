@@ -75,9 +75,17 @@ impl Out {
 /// The write fails. A closed pipe is not an error.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     match write(anstream::stdout(), text) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(unwritten(error)),
         _ => Ok(()),
     }
+}
+
+/// Says that `error` concerns the output, since a bare "No space left on device" could be a node's.
+pub(crate) fn unwritten(error: io::Error) -> io::Error {
+    io::Error::new(
+        error.kind(),
+        format!("cannot write to standard output: {error}"),
+    )
 }
 
 fn write(mut to: impl Write, text: &str) -> io::Result<()> {

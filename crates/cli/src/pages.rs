@@ -9,8 +9,9 @@ use clap_mangen::roff::{Roff, roman};
 use super::args::Cli;
 use super::exit::{self, Failure};
 use super::help::{self, Sections};
+use super::out::unwritten;
 
-pub(crate) fn completions(shell: Shell) -> u8 {
+pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "quorumlock", &mut script);
     put(&script)
@@ -35,10 +36,8 @@ pub(crate) fn man(subcommand: Option<&str>) -> Result<u8, Failure> {
         }
     };
     let mut page = Vec::new();
-    match render(command, sections, &mut page) {
-        Ok(()) => Ok(put(&page)),
-        Err(_) => Ok(exit::INTERNAL),
-    }
+    render(command, sections, &mut page)?;
+    put(&page)
 }
 
 /// Renders the sections one by one, because clap's generator would merge all text after the options into a single
@@ -66,10 +65,12 @@ fn render(command: Command, sections: Sections, to: &mut Vec<u8>) -> io::Result<
 }
 
 /// Writes `bytes` to standard output unchanged, and returns the exit status.
-pub(crate) fn put(bytes: &[u8]) -> u8 {
+pub(crate) fn put(bytes: &[u8]) -> Result<u8, Failure> {
     let mut to = io::stdout();
     match to.write_all(bytes).and_then(|()| to.flush()) {
-        Ok(()) => exit::OK,
-        Err(_) => exit::INTERNAL,
+        Ok(()) => Ok(exit::OK),
+        // A reader that leaves early, such as `head`, needs no message.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(exit::INTERNAL),
+        Err(error) => Err(unwritten(error).into()),
     }
 }

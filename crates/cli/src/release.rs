@@ -8,7 +8,9 @@ use serde_json::json;
 
 use super::exit::{self, Failure};
 use super::holder::Holder;
+use super::inspect::status_json;
 use super::out::Out;
+use super::{permits, table};
 
 pub(crate) async fn release(
     client: &Client,
@@ -39,6 +41,18 @@ pub(crate) async fn release(
     }
     let mut value = serde_json::to_value(&freed).unwrap_or_default();
     value["holder"] = json!(holder);
+    if !freed.was_held {
+        // These are only named, and not deleted: the lock `order/42` need not be a permit of `order`.
+        let mut permits = permits::find_held(client, resource.as_bytes()).await;
+        permits.retain(|permit| permit.state.is_held());
+        if !permits.is_empty() {
+            text.push_str(
+                "If you meant the semaphore, release each stuck permit by its own name:\n\n",
+            );
+            text.push_str(&table::permit_rows(&permits));
+            value["permits"] = permits.iter().map(status_json).collect();
+        }
+    }
     out.result(&value, &text, None)?;
     Ok(match freed.was_held {
         true => exit::OK,

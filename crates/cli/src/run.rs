@@ -21,6 +21,7 @@ mod stop;
 mod supervise;
 mod terminal;
 mod timer;
+mod waiting;
 pub(crate) mod watchdog;
 
 use std::time::Instant;
@@ -35,6 +36,7 @@ use self::plan::Plan;
 use self::signals::Signals;
 use self::stop::StopLimit;
 use self::terminal::Interrupt;
+use self::waiting::{Obstacle, report_obstacle};
 use self::watchdog::Standby;
 use super::args::{Common, Run};
 use super::causes::explained;
@@ -168,11 +170,15 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
             if !plan.args.quiet {
                 let name = plan.name();
                 let limit = match attempt.limit() {
-                    Some(limit @ WaitLimit::Attempts(_)) => format!(" (limit: {limit})"),
+                    Some(limit @ WaitLimit::Attempts(_)) => format!("; gave up ({limit})"),
                     _ => String::new(),
                 };
-                let text = |holder: &str| format!("did not get lock {name}: {holder}{limit}");
-                acquire::report_holder(plan, out, "held", text).await;
+                let text = |obstacle: &Obstacle| match obstacle {
+                    Obstacle::Holder(holder) => format!("did not get lock {name}: {holder}{limit}"),
+                    // Only the error knows what was in the way, such as nodes that answered late.
+                    Obstacle::Outage(_) | Obstacle::Unseen => error.to_string(),
+                };
+                report_obstacle(plan, out, "held", text).await;
             }
             plan.args.conflict_exit_code.unwrap_or(exit::HELD)
         }
@@ -180,8 +186,8 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
             out.report("unavailable", error);
             exit::UNAVAILABLE
         }
-        AcquireError::Invalid(_) => {
-            out.report("usage", error);
+        AcquireError::Invalid(error) => {
+            out.report("usage", Failure::from(error.clone()).text);
             exit::USAGE
         }
         AcquireError::Thread(cause) => {

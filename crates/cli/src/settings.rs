@@ -67,20 +67,31 @@ pub(crate) fn find(
     }
     config.warnings().iter().for_each(warn);
     if let Err(error) = config.validate() {
-        if error.setting() == "nodes" && file.is_none() {
-            let places: Vec<_> = places()
-                .iter()
-                .map(|path| path.display().to_string())
-                .collect();
-            let places = places.join(", ");
-            let text = format!(
-                "{error}; or in a --node; there is no file that this user can reach at {places}"
-            );
-            return Err(Failure::new(exit::USAGE, text));
+        // Other errors about the list as a whole have its size as their value.
+        if error.setting() == "nodes" && error.value().is_none() {
+            return Err(no_nodes(error.origin(), file.as_deref()));
         }
         return Err(error.into());
     }
     Ok(Loaded { config, file })
+}
+
+/// Names the three ways to give the nodes, and where the command has looked. `origin` is that of the empty list.
+fn no_nodes(origin: &Origin, file: Option<&Path>) -> Failure {
+    let found = match (origin, file) {
+        (Origin::Default, Some(file)) => format!("Found none in {}", file.display()),
+        (Origin::Default, None) => {
+            let places = places();
+            let places: Vec<_> = places.iter().map(|path| path.to_string_lossy()).collect();
+            format!("Found no readable file at ./{}", places.join(", "))
+        }
+        _ => format!("Found an empty list in {origin}"),
+    };
+    let text = format!(
+        "no nodes are configured: give their URLs with --node, in QUORUMLOCK_NODES, \
+         or as `nodes` in a config file (--config). {found}"
+    );
+    Failure::new(exit::USAGE, text)
 }
 
 /// Joins the values of all `--node` flags into one comma-separated list.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use humantime::{format_duration, format_rfc3339_seconds};
 use quorumlock::{KeyState, LastRun, Listed, Listing, LockState, Status};
 
+use super::causes::fault_lines;
 use super::holder::{Holder, describe_holder};
-use super::layout::{columns, unwrapped};
+use super::layout::{columns, escaped, unwrapped};
 
 pub(crate) fn status(status: &Status) -> String {
     let all = status.nodes.len();
@@ -72,9 +73,7 @@ pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -
         None if held == 1 => "1 permit".to_owned(),
         None => format!("{held} permits"),
     };
-    let head = ["permit", "state"].map(str::to_owned);
-    let rows = permits.iter().map(|it| [name(&it.resource), state(it)]);
-    let rows = columns([head].into_iter().chain(rows));
+    let rows = permit_rows(permits);
     let (name, quorum) = (name(&lock.resource), quorum(lock));
     // If no permit is known to be held and some could not be read, omit "0 held": the unread permits may be held.
     let summary = match (held, unknown) {
@@ -83,6 +82,14 @@ pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -
         _ => format!("{count} held, {unknown} unknown"),
     };
     format!("semaphore {name}: {summary}\n{quorum}\n\n{rows}")
+}
+
+pub(crate) fn permit_rows(permits: &[Status]) -> String {
+    let head = ["permit", "state"].map(str::to_owned);
+    let rows = permits
+        .iter()
+        .map(|permit| [name(&permit.resource), state(permit)]);
+    columns([head].into_iter().chain(rows))
 }
 
 fn last_run(run: &LastRun) -> String {
@@ -115,9 +122,7 @@ pub(crate) fn list(listing: &Listing) -> String {
         listing.fingerprint, listing.settings_fingerprint
     );
     text.extend(listing.warning().map(|line| line + "\n"));
-    for (node, fault) in &listing.faults {
-        text.push_str(&format!("{node}: {fault}\n"));
-    }
+    text.push_str(&fault_lines(&listing.faults));
     if locks.is_empty() {
         return text;
     }
@@ -139,7 +144,7 @@ fn holder(lock: &Listed) -> Option<Holder> {
 
 fn wide_row(lock: &Listed) -> [String; 9] {
     let holder = holder(lock).unwrap_or_default();
-    let plain = |text: Option<&str>| text.map(|text| text.escape_debug().to_string());
+    let plain = |text: Option<&str>| text.map(escaped);
     let (state, left) = match &lock.state {
         LockState::Held { left, .. } => ("held", left.map(|left| format!("{left:.1?}"))),
         LockState::Shared { left, .. } => ("shared", left.map(|left| format!("{left:.1?}"))),

@@ -14,7 +14,7 @@ use super::causes::unread_nodes;
 use super::exit::{self, Failure};
 use super::holder::Holder;
 use super::layout::wrapped;
-use super::out::Out;
+use super::out::{Out, unwritten};
 
 /// The interval between two reads while there is no known leader. A holder without a label sends no notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result
                 line(leadership, status.as_ref(), time, out)
             ) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
-                written => written?,
+                written => written.map_err(unwritten)?,
             }
         }
         change = match next {

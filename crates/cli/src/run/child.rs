@@ -13,7 +13,9 @@ use nix::unistd::{Pid, getpgid, getpid};
 use quorumlock::Guard;
 use rustix::process::{WaitOptions, wait};
 
+use super::super::args::Run;
 use super::super::exit::{self, Failure};
+use super::super::layout::escaped;
 use super::descendants;
 use super::plan::Plan;
 use super::watchdog::{Standby, Watchdog};
@@ -81,7 +83,7 @@ impl Child {
             Ok(child) => child,
             Err(error) => {
                 watchdog.dismiss();
-                return Err(spawn_failure(program, &error));
+                return Err(spawn_failure(plan.args, program, &error));
             }
         };
         Ok(Child {
@@ -146,7 +148,7 @@ impl Child {
     /// The processes of the job that still run, each as `4711 (sleep)`. Needs `/proc`.
     pub(super) fn survivors(&self) -> Vec<String> {
         let members = descendants::members(descendants::children(getpid()), &self.foreign_groups);
-        let describe = |pid| format!("{pid} ({})", descendants::name(pid).escape_debug());
+        let describe = |pid| format!("{pid} ({})", escaped(&descendants::name(pid)));
         members.into_keys().map(describe).collect()
     }
 
@@ -208,14 +210,26 @@ impl Child {
     }
 }
 
-fn spawn_failure(program: &OsStr, error: &io::Error) -> Failure {
+fn spawn_failure(args: &Run, program: &OsStr, error: &io::Error) -> Failure {
     let code = match error.kind() {
         ErrorKind::NotFound => exit::NOT_FOUND,
         // The system is out of processes or memory, which is not the program's fault.
         ErrorKind::WouldBlock | ErrorKind::OutOfMemory => exit::INTERNAL,
         _ => exit::CANNOT_RUN,
     };
-    Failure::new(code, format!("{program:?} cannot be run: {error}"))
+    let hint = if code == exit::INTERNAL {
+        ""
+    } else if args.shell_line.is_some() {
+        "; -c needs a shell, so correct SHELL"
+    } else if code == exit::NOT_FOUND && program.as_bytes().iter().any(u8::is_ascii_whitespace) {
+        "; if it is a shell line, put -c before it"
+    } else {
+        &format!(
+            "; {:?} was taken as the lock's name, which comes before the command",
+            args.resource
+        )
+    };
+    Failure::new(code, format!("{program:?} cannot be run: {error}{hint}"))
 }
 
 /// Becomes a subreaper, so that orphans of the job become our children and their exit raises SIGCHLD.

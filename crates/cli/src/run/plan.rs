@@ -70,6 +70,10 @@ impl<'a> Plan<'a> {
         let mut config = find(common, &args.overrides(), out.warner())?.config;
         let program = config.name_after(&program_name(&args.command()));
         let client = Client::with_config(config.clone())?;
+        for name in &args.also {
+            let checked = client.lock(name.as_bytes()).notice();
+            checked.map_err(|error| Failure::of_argument("--also", &error))?;
+        }
         let lock = lock(&client, args);
         let max_hold = effective(&config, "max_hold").ok();
         let Grace {

@@ -7,8 +7,8 @@ use quorumlock::{Skip, SkipReason};
 use serde_json::json;
 
 use super::super::out::Out;
-use super::acquire::report_holder;
 use super::plan::Plan;
+use super::waiting::{Obstacle, report_obstacle};
 
 /// Reports why a scheduled job was skipped. A routine skip, where hosts start on time and another host has already run
 /// the job, is reported only with `--verbose`.
@@ -56,8 +56,9 @@ pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
 pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
     let Some(call) = plan.call.as_ref().filter(|_| !plan.args.quiet) else {
         if plan.args.verbose {
-            let text = |holder: &str| format!("skipped {}: {holder}", plan.name());
-            report_holder(plan, out, "skipped", text).await;
+            let text =
+                |obstacle: &Obstacle| format!("skipped {}: {}", plan.name(), holder(obstacle));
+            report_obstacle(plan, out, "skipped", text).await;
         }
         return;
     };
@@ -67,8 +68,22 @@ pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
         _ => "no run has started for this tick",
     };
     let (name, late) = (plan.name(), lateness(call.late_by));
-    let text = |holder: &str| format!("skipped {name}: {state}; the lock is {holder}{late}");
-    report_holder(plan, out, "skipped", text).await;
+    let text = |obstacle: &Obstacle| {
+        format!(
+            "skipped {name}: {state}; the lock is {}{late}",
+            holder(obstacle)
+        )
+    };
+    report_obstacle(plan, out, "skipped", text).await;
+}
+
+/// Describes the lock that has caused a skip. A quorum has just shown it as held.
+fn holder(obstacle: &Obstacle) -> &str {
+    match obstacle {
+        Obstacle::Holder(holder) => holder,
+        Obstacle::Outage(_) => "held by another owner",
+        Obstacle::Unseen => "free again, but was held a moment ago",
+    }
 }
 
 /// The end of the message about a call that is not punctual. It is empty for one that is.

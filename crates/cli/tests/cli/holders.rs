@@ -210,3 +210,15 @@ fn unprintable_client_name_is_refused() {
         );
     }
 }
+
+#[test]
+fn label_is_escaped_only_where_it_could_disturb_a_terminal() {
+    let site = Site::start(1);
+    let label = "Bob's \"weekly\" a\\b \u{1b}[2J\u{202e}";
+    let _run = site.spawn_patient(&["run", "--label", label, "job", "sleep", "60"]);
+    let shown = r#"Bob's "weekly" a\b \u{1b}[2J\u{202e}"#;
+    for args in [&["status", "job"][..], &["list"]] {
+        let is_shown = eventually(LIMIT, || site.run(args).out.contains(shown));
+        assert!(is_shown, "{:?}", site.run(args));
+    }
+}

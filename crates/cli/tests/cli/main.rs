@@ -16,6 +16,7 @@ mod inheritance;
 mod killed;
 mod loss;
 mod messages;
+mod mistakes;
 mod once;
 mod operator;
 mod postgres;

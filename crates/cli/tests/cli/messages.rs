@@ -132,6 +132,75 @@ fn common_fault_is_described_once() {
     site.cluster.iter().for_each(Server::kill);
     let line = first_line(&site, WAIT);
     assert_eq!(line.matches("connection refused").count(), 1, "{line}");
+    assert_said_once(&site, "connection refused");
+}
+
+#[test]
+fn common_restart_is_described_once() {
+    let site = site();
+    site.cluster.iter().take(2).for_each(Server::restart_empty);
+    site.run(TAKERS[0]);
+    assert_said_once(&site, "no vote yet");
+}
+
+fn assert_said_once(site: &Site, cause: &str) {
+    for args in [&["check"][..], OTHERS[0], OTHERS[1], OTHERS[2]] {
+        let done = site.run(args);
+        let text = done.out + &done.err;
+        assert!(args != ["check"] || text.starts_with("no quorum"), "{text}");
+        // The table of `status` has a row for each node.
+        let end = text.find("\nnode ").filter(|_| args == OTHERS[0]);
+        let words: Vec<_> = text[..end.unwrap_or(text.len())]
+            .split_whitespace()
+            .collect();
+        assert_eq!(
+            words.join(" ").matches(cause).count(),
+            1,
+            "{args:?}: {text}"
+        );
+    }
+}
+
+#[test]
+fn outage_during_a_wait_gets_one_line() {
+    let site = site();
+    site.occupy("waiting", 4 * LIMIT);
+    let mut command = site.command(WAIT);
+    command.stderr(File::create(site.path("log")).expect("a file"));
+    let _running = Running::start(command);
+    assert!(eventually(LIMIT, || site.read("log").contains("held by")));
+    site.cluster.iter().take(2).for_each(Server::kill);
+    assert!(eventually(LIMIT, || site
+        .read("log")
+        .contains("of 3 nodes failed")));
+    // The command looks at its nodes once a second.
+    thread::sleep(2_500 * MS);
+    let log = site.read("log");
+    assert_eq!(log.lines().count(), 2, "{log}");
+}
+
+/// The nodes answer in time for a read, which finds the lock free, but too late for a grant.
+#[test]
+fn run_on_late_nodes_ends_with_the_error_of_the_library() {
+    let site = site();
+    let proxies = Proxy::in_front_of_all(site.cluster.ports());
+    // The delay is far above the timeout, so that a stall of the client on a busy machine does not cover it.
+    proxies.iter().for_each(|proxy| proxy.delay(200 * MS));
+    configure(&site, &Vec::from_iter(proxies.iter().map(Proxy::url)));
+    let mut command = site.command(&["run", "--wait", "4s", "job", "true"]);
+    command.env("QUORUMLOCK_NODE_TIMEOUT", "20ms");
+    let done = Running::start(command).finish();
+    assert_eq!(done.code(), 69, "{done:?}");
+    assert!(done.err.contains("no quorum for lock"), "{done:?}");
+    assert!(!done.err.contains("nobody holds"), "{done:?}");
+}
+
+#[test]
+fn only_the_restart_check_states_the_cost_of_a_restart() {
+    let site = site();
+    site.cluster[0].kill();
+    let is_stated = |args| site.run(args).out.contains("a restart costs");
+    assert!(is_stated(&["check", "--restart"][..]) && !is_stated(&["check"]));
 }
 
 #[test]

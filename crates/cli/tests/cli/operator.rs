@@ -212,12 +212,20 @@ fn unwritable_stdout_exits_70() {
         &["check"],
         &["config"],
         &["sql"],
+        &["man"],
+        &["completions", "bash"],
+        &["watch", "job"],
     ] {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full");
         let mut command = site.command(args);
         command.stdout(full.expect("a device without room"));
         let done = command.output().expect("the command");
         assert_eq!(done.status.code(), Some(70), "{args:?}: {done:?}");
+        let text = String::from_utf8_lossy(&done.stderr);
+        assert!(
+            text.contains("standard output: No space"),
+            "{args:?}: {text}"
+        );
     }
 }
 

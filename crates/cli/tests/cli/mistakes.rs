@@ -1,0 +1,116 @@
+//! A mistake on the command line gets a message in the command's own terms, which says what to type instead.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::common::*;
+
+fn site() -> Site {
+    Site::with(1, Duration::from_secs(10))
+}
+
+#[test]
+fn bad_value_is_reported_with_its_argument() {
+    let site = site();
+    // Two spaces in a row, or one at the end, make an empty argument.
+    for (line, start) in [
+        ("run --permits 0 job true", "--permits = 0: "),
+        ("run --permits 2 --shared job true", "--shared: "),
+        ("run -v --once-per 0s job true", "--once-per = 0"),
+        (
+            "run --once-for 1960-01-01T00:00:00Z job true",
+            "--once-for: ",
+        ),
+        (
+            "run --once-per 1h --expire-mark 1s job true",
+            "--expire-mark = 1s: ",
+        ),
+        ("run --also  job true", "--also has 0 bytes: "),
+        ("run  true", "RESOURCE has 0 bytes: "),
+        ("status ", "RESOURCE has"),
+        ("watch ", "RESOURCE has"),
+        ("forget ", "RESOURCE has"),
+        ("release --force ", "RESOURCE has"),
+    ] {
+        let done = site.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(done.code(), 64, "{line}: {done:?}");
+        assert!(
+            done.err.starts_with(&format!("quorumlock: {start}")),
+            "{line}: {done:?}"
+        );
+    }
+}
+
+#[test]
+fn missing_nodes_name_three_ways_and_the_places_searched() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (file, found) in [
+        (None, "no readable file at ./quorumlock.toml, /"),
+        (Some("ttl = '5s'"), "none in quorumlock.toml"),
+        (
+            Some("nodes = []"),
+            "an empty list in quorumlock.toml, line 1",
+        ),
+    ] {
+        if let Some(text) = file {
+            fs::write(dir.path().join("quorumlock.toml"), text).expect("a file");
+        }
+        let done = Running::start(command(dir.path(), &["config"])).finish();
+        assert_eq!(done.code(), 64, "{done:?}");
+        for words in ["--node", "QUORUMLOCK_NODES", "--config", found] {
+            assert!(done.err.contains(words), "{words}: {done:?}");
+        }
+    }
+}
+
+#[test]
+fn missing_program_points_to_the_likely_mistake() {
+    let site = site();
+    for (args, hint) in [
+        (
+            &["run", "sleep", "1"][..],
+            "\"sleep\" was taken as the lock's name",
+        ),
+        (&["run", "job", "echo hi"], "put -c before it"),
+        (&["run", "job", "-c", "echo hi"], "correct SHELL"),
+    ] {
+        let mut command = site.command(args);
+        command
+            .env("SHELL", "./missing shell")
+            .env("PATH", site.dir.path());
+        let done = Running::start(command).finish();
+        assert!(done.code() == 127 && done.err.contains(hint), "{done:?}");
+    }
+}
+
+#[test]
+fn forced_release_of_a_semaphore_only_names_its_permits() {
+    let site = site();
+    site.occupy("uploads/1", 4 * LIMIT);
+    let release = |name| site.run(&["release", "--force", name]);
+    let done = release("uploads");
+    assert!(
+        done.code() == 1 && done.out.contains("\"uploads/1\""),
+        "{done:?}"
+    );
+    let done = site.run(&["release", "--force", "--json", "uploads"]);
+    let json: serde_json::Value = serde_json::from_str(&done.out).expect("JSON");
+    assert_eq!(json["permits"][0]["resource"], "uploads/1");
+    assert_eq!(release("uploads/1").code(), 0);
+    assert!(!release("uploads").out.contains("permit"));
+}
+
+#[test]
+fn marks_take_the_patterns_of_list() {
+    let site = site();
+    site.run(&["run", "--once-per", "1h", "nightly", "true"]);
+    let done = site.run(&["marks", "night*"]);
+    assert!(
+        done.out.contains("\"nightly\"") && done.err.is_empty(),
+        "{done:?}"
+    );
+    for args in [&["marks", "*ly"][..], &["forget", "--expired", "*ly"]] {
+        let done = site.run(args);
+        assert!(done.err.contains("not a pattern"), "{done:?}");
+    }
+}
