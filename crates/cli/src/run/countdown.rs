@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 pub(super) struct Countdown {
     grace: Duration,
-    node_timeout: Duration,
+    extension_timeout: Duration,
     /// When the last update was made, and how long it was then until SIGKILL.
     updated: Instant,
     until_kill: Duration,
@@ -19,13 +19,13 @@ pub(super) struct Countdown {
 impl Countdown {
     pub(super) fn new(
         grace: Duration,
-        node_timeout: Duration,
+        extension_timeout: Duration,
         until_kill: Duration,
         now: Instant,
     ) -> Self {
         Countdown {
             grace,
-            node_timeout,
+            extension_timeout,
             updated: now,
             until_kill,
             not_before: now,
@@ -39,7 +39,7 @@ impl Countdown {
             let slept = planned.min(now - self.updated);
             let skipped = self.until_kill.saturating_sub(slept + until_kill);
             // If the extension fails, the job must still have time to act on SIGTERM.
-            let wait = skipped.min(self.node_timeout).min(until_kill / 2);
+            let wait = skipped.min(self.extension_timeout).min(until_kill / 2);
             self.not_before = self.not_before.max(now + wait);
         }
         (self.updated, self.until_kill) = (now, until_kill);

@@ -55,7 +55,7 @@ pub(super) struct Plan<'a> {
     /// The `max_hold` setting, or `None` for "forever".
     pub(super) max_hold: Option<Duration>,
     /// How long an extension may take.
-    pub(super) node_timeout: Duration,
+    pub(super) extension_timeout: Duration,
     /// The time from SIGTERM to SIGKILL.
     grace: Duration,
     /// SIGKILL is sent this long before the lock's validity ends.
@@ -143,7 +143,7 @@ impl<'a> Plan<'a> {
         Ok(Plan {
             args,
             call: Call::of(&client, &lock, args, out)?,
-            node_timeout: effective(&config, "node_timeout")?,
+            extension_timeout: lock.extension_timeout()?,
             config,
             client,
             lock,

@@ -93,7 +93,12 @@ pub(super) async fn supervise(
         terminal,
         phase: Phase::Running,
         left,
-        countdown: Countdown::new(plan.grace(), plan.node_timeout, until_kill, Instant::now()),
+        countdown: Countdown::new(
+            plan.grace(),
+            plan.extension_timeout,
+            until_kill,
+            Instant::now(),
+        ),
         refused: 0,
         begun: Instant::now(),
         exited: None,

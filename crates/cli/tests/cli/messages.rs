@@ -193,6 +193,34 @@ fn run_on_late_nodes_ends_with_the_error_of_the_library() {
     assert_eq!(done.code(), 69, "{done:?}");
     assert!(done.err.contains("no quorum for lock"), "{done:?}");
     assert!(!done.err.contains("nobody holds"), "{done:?}");
+
+    let (_, advice) = done.err.split_once("set node_timeout = ").expect(&done.err);
+    let quoted: Vec<_> = advice.split('"').collect();
+    let mut command = site.command(&["run", "--ttl", quoted[3], "job", "sleep", "3"]);
+    command.env("QUORUMLOCK_NODE_TIMEOUT", quoted[1]);
+    let done = Running::start(command).finish();
+    assert_eq!(done.code(), 0, "{done:?}");
+}
+
+#[test]
+fn short_ttl_needs_no_other_setting_on_distant_nodes() {
+    let site = Site::start(5);
+    let proxies = Proxy::in_front_of_all(site.cluster.ports());
+    proxies.iter().for_each(|proxy| proxy.delay(35 * MS));
+    let nodes = format!(
+        "nodes = {:?}",
+        Vec::from_iter(proxies.iter().map(Proxy::url))
+    );
+    std::fs::write(site.path("quorumlock.toml"), nodes).expect("a file");
+    let done = site.run(&["run", "--ttl", "1s", "job", "sleep", "5"]);
+    assert_eq!(done.code(), 0, "{done:?}");
+
+    // Further away, the timeout that `check` advises no longer fits into this TTL.
+    proxies.iter().for_each(|proxy| proxy.delay(110 * MS));
+    let mut check = site.command(&["check"]);
+    check.env("QUORUMLOCK_TTL", "1s");
+    let done = Running::start(check).finish();
+    assert!(done.out.contains(" and ttl to "), "{done:?}");
 }
 
 #[test]

@@ -379,8 +379,14 @@ impl Case<'_> {
             );
             // Suggest about twice the measured time, as headroom.
             let wanted = Duration::from_millis(trips.as_millis() as u64 / 10 * 20 + 20);
+            // A timeout that leaves no time for an extension would be refused.
+            let ttl = if wanted * 2 > self.settings.ttl {
+                format!(" and ttl to {}", show(wanted * 2))
+            } else {
+                String::new()
+            };
             let remedy = format!(
-                "raise node_timeout to {}, or use a nearer node",
+                "raise node_timeout to {}{ttl}, or use a nearer node",
                 show(wanted)
             );
             self.find(severity, node, measured, remedy);
