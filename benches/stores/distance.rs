@@ -11,7 +11,7 @@ use crate::compare::{new_prefix, ports};
 
 const TTL: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: [u64; 8] = [30, 50, 70, 100, 125, 170, 250, 330];
-const KINDS: [&str; 6] = ["try", "wait", "reader", "set", "permit", "job"];
+const KINDS: [&str; 5] = ["try", "wait", "set", "permit", "job"];
 
 pub fn run() {
     let columns = ROUND_TRIPS.map(|millis| format!("{millis} ms"));
@@ -59,7 +59,6 @@ fn row(store: &str, url: &str, port: u16) {
 async fn call(client: &Client, kind: &str) -> Result<(), Box<dyn std::error::Error>> {
     let (name, work) = (new_prefix(), async || tokio::time::sleep(2 * TTL).await);
     let lock = match kind {
-        "reader" => client.lock(name).shared(),
         "set" => client.lock_all([format!("{name}a"), name]),
         "permit" => client.semaphore(name, 100),
         _ => client.lock(name),
