@@ -49,7 +49,7 @@ impl Overrides {
         let (timing, extend_every) = settings.terms_within(self.ttl, auto_extend, limit)?;
         let grace = Duration::from_millis(self.grace_millis.into());
         Ok(Arc::new(Terms {
-            timing,
+            timing: timing.with_grace(grace),
             shortened_from: (timing.ttl() < asked).then_some(asked),
             long_leases,
             retry: settings.retry,

@@ -51,6 +51,8 @@ pub(crate) struct Nodes {
     /// The silent nodes for which callers still wait: see [`Event::Late`](crate::proto::Event::Late).
     late: NodeSet,
     clocks: Clocks,
+    /// The longest start-up that leaves a single try the time for its round.
+    longest_start: Duration,
     /// When the client began to connect, or `None` once the start-up is over.
     starting_since: Option<Instant>,
     /// The time at which the start-up stops waiting for the slower nodes. It is set when a quorum has connected.
@@ -165,6 +167,7 @@ impl Nodes {
             stalled: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
             clocks: Clocks::new(config, quorum),
+            longest_start: config.patience.saturating_sub(config.node_timeout),
             starting_since: Some(now),
             starting_until: None,
             wait_logged_until: now,
@@ -280,6 +283,8 @@ impl Nodes {
             patience = patience.max(self.node_timeout);
             self.starting_until
                 .take_if(|until| until.since(since) < self.node_timeout);
+        } else {
+            patience = patience.min(since.after(self.longest_start).since(now));
         }
         let until = *self.starting_until.get_or_insert(now.after(patience));
         if now >= until || self.in_handshake().is_empty() {

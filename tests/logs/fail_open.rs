@@ -53,10 +53,17 @@ fn stalled_calls_warn_once_and_name_the_lock() {
     };
     cluster.node(0).delay(SECOND / 5);
     for _ in 0..2 {
-        assert!(!is_locked(client.lock("hasty").ttl(SECOND)));
+        assert!(!is_locked(client.lock("hasty").ttl(SECOND / 8)));
         assert!(is_locked(client.lock("other")));
     }
-    let warnings = || log.warnings(&["runs without its lock", "hasty", "no answer within 50 ms"]);
+    let warnings = || {
+        log.warnings(&[
+            "runs without its lock",
+            "hasty",
+            "no answer within 50 ms",
+            "set node_timeout",
+        ])
+    };
     assert!(eventually(10 * SECOND, || warnings() > 0), "{}", log.all());
     // The log is shared with the test above, whose recovery follows hundreds of runs.
     let recoveries = log.count(&["takes its lock again", "runs=1 "]);
