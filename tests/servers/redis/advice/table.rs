@@ -76,7 +76,7 @@ troubles! {
     }
     too_few_replicas on three_nodes {
         cause: |site| site.on_majority("CONFIG SET min-replicas-to-write 1"),
-        signs: [Error("quorumlock check"), Check(Warning, "lower min-replicas-to-write")],
+        signs: [Error("lower min-replicas-to-write"), Check(Warning, "lower min-replicas-to-write")],
         follow: |site, _| drop(site.on_majority("CONFIG SET min-replicas-to-write 0")),
     }
     failed_snapshot on three_nodes {
