@@ -25,10 +25,11 @@ fn cluster(base_port: u16, kind: &str, arguments: &str) -> Result<String, String
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap().trim().to_owned();
+    let text = text(output.stdout) + &text(output.stderr);
     if output.status.success() {
-        Ok(text(output.stdout))
+        Ok(text)
     } else {
-        Err(text(output.stdout) + &text(output.stderr))
+        Err(text)
     }
 }
 
@@ -83,7 +84,10 @@ fn check_cluster_script(base_port: u16, kind: &str) {
     cluster("up").unwrap();
     cluster("status").unwrap();
     second().command(&["SET", "key", "value"]);
-    cluster("kill 2").unwrap();
+    for result in ["was killed", "was already down"] {
+        let output = cluster("kill 2").unwrap();
+        assert!(output.contains(result), "{output}");
+    }
     let status = cluster("status").unwrap_err();
     assert!(
         status.contains(&format!("2  127.0.0.1:{}  down", base_port + 1)),

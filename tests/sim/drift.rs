@@ -54,6 +54,8 @@ fn verdict_and_advice_follow_the_rate() {
         assert_eq!(report.nodes[1].verdict, verdict, "{report}");
         assert_eq!(report.config.concat(), lines, "{report}");
         assert_eq!(report.good, verdict == DriftVerdict::Within);
+        let is_content = report.to_string().ends_with("No change is needed.\n");
+        assert_eq!(is_content, report.good, "{report}");
     }
 }
 

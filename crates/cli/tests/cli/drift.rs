@@ -26,7 +26,8 @@ fn drift_check_fails_with_its_nodes() {
         site.cluster[node].kill();
         let done = site.spawn_patient(&["check", "--drift", "1s"]).finish();
         assert_eq!(done.code(), code, "{done:?}");
-        assert!(done.out.contains("connection refused"), "{done:?}");
+        let causes = done.out.matches("connection refused").count();
+        assert_eq!(causes, 1, "{done:?}");
     }
     for wrong in ["10ms", "--restart"] {
         assert_eq!(site.run(&["check", "--drift", wrong]).code(), 64);

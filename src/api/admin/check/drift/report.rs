@@ -190,6 +190,11 @@ impl fmt::Display for DriftReport {
             node.write_result(f)?;
         }
         writeln!(f)?;
+        let nodes = self.nodes.iter();
+        let faults = nodes.filter_map(|node| Some((&*node.name, node.fault.as_ref()?)));
+        for line in Fault::describe_all(faults) {
+            writeln!(f, "{line}")?;
+        }
         self.write_advice(f)
     }
 }
@@ -214,12 +219,9 @@ impl NodeDrift {
             Some(step) if step > 0.0 => writeln!(
                 f,
                 "  set forward by {step:.0} ms, or this machine was paused"
-            )?,
-            Some(step) => writeln!(f, "  set back by {:.0} ms", -step)?,
-            None => {}
+            ),
+            Some(step) => writeln!(f, "  set back by {:.0} ms", -step),
+            None => Ok(()),
         }
-        self.fault
-            .iter()
-            .try_for_each(|fault| writeln!(f, "  {fault}"))
     }
 }
