@@ -393,6 +393,20 @@ fn loss_to_a_cut_after_the_extension() {
     cut(113.0..120.0).assert_allowed();
 }
 
+/// The extension is sent at 119.345 s, and its replies arrive 180 ms later.
+#[test]
+fn loss_to_a_cut_before_distant_replies() {
+    let cut_at = |start| {
+        let mut case = Case::new(3);
+        (case.settings.ttl, case.settings.round_trip) = (secs(1), ms(180));
+        case.fault(0..3, start..120.0, Effect::Cut(0));
+        case.hold(0, 90.0..120.0).end = End::Lost(Loss::Expired);
+        case
+    };
+    cut_at(119.52).assert_allowed();
+    cut_at(119.53).assert_rejected("needless loss");
+}
+
 #[test]
 fn hold_outlasts_a_long_cut() {
     let mut case = Case::new(3);
