@@ -224,6 +224,19 @@ fn abandoned_requests_do_not_starve_jobs() {
     }
 }
 
+/// These latencies look like a queue to the rounds, but not to the releases, which have the client's timeout.
+#[support::tier(standard, "simulates thousands of requests")]
+#[test]
+fn own_ttl_adapts_to_a_longer_route() {
+    for latency in (100..=160_u64).rev().step_by(support::pick(100, 5)) {
+        let service = Service {
+            own_ttl: Some(ms(750)),
+            ..Service::new(latency, support::pick(200, 600), Call::Try)
+        };
+        assert_eq!(service.errors_by_default().first(), None, "{latency} ms");
+    }
+}
+
 #[support::tier(standard, "simulates thousands of requests")]
 #[test]
 fn slower_nodes_grant_every_kind_of_lock() {

@@ -54,6 +54,9 @@ const CATCH_UP: f32 = 1.25;
 /// have shrunk by then.
 const TRIPS_ABOVE_TARGET: u32 = 3;
 
+/// Jobs with a long timeout may keep a queue that is above the target of others. That causes a drain at most this often.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The nodes are fast if their latency lets the window carry this many jobs a second. A lock takes two jobs.
 const FAST_RATE: f32 = 2_500.0;
 
@@ -93,8 +96,9 @@ pub(super) struct Window {
     timeout: f32,
     base: f32,
     latency: f32,
-    /// Since when all latencies have been above the target.
-    above_target: Option<Instant>,
+    /// Since when all latencies have been above a job's target, and the latency that this job would have tolerated.
+    above_target: Option<(Instant, f32)>,
+    drained_at: Option<Instant>,
 }
 
 impl Window {
@@ -111,6 +115,7 @@ impl Window {
             base: 0.0,
             latency: 0.0,
             above_target: None,
+            drained_at: None,
         }
     }
 
@@ -207,7 +212,8 @@ impl Window {
         let allowance = (timeout - self.base) / 3.0;
         let target = (self.base + allowance).min(HIGHEST_TARGET * timeout);
         // The route itself may be longer than the target.
-        let is_queued = latency > (1.03 * target).max(self.base + timeout / 16.0);
+        let tolerated = (1.03 * target).max(self.base + timeout / 16.0);
+        let is_queued = latency > tolerated;
         if is_queued {
             // A queue ends the slow start.
             if is_limiting {
@@ -225,12 +231,26 @@ impl Window {
         self.size = self.size.clamp(MIN as f32, self.ceiling() as f32);
 
         if sample.answered {
-            let since = self.above_target.unwrap_or(sample.ended);
-            self.above_target = is_queued.then_some(since);
-            if self.above_target.is_some() && sample.ended.since(since) / TRIPS_ABOVE_TARGET > took
-            {
-                (self.phase, self.ramp) = (Phase::Draining, MIN as f32);
+            self.drain_standing_queue(sample, tolerated);
+        }
+    }
+
+    /// Begins to measure the base again if latencies stay above the target. `tolerated` is the limit of the latest job.
+    fn drain_standing_queue(&mut self, sample: Sample, tolerated: f32) {
+        let now = sample.ended;
+        let (since, limit) = self.above_target.unwrap_or((now, tolerated));
+        if self.latency > tolerated {
+            self.above_target = Some((since, tolerated));
+            if now.since(since) / TRIPS_ABOVE_TARGET > now.since(sample.started) {
+                (self.phase, self.ramp, self.drained_at) = (Phase::Draining, MIN as f32, Some(now));
             }
+            return;
+        }
+        // A job that meets its target only by its longer timeout must not hide a longer route from the others, which
+        // would keep the window at its minimum.
+        let has_drained = (self.drained_at).is_some_and(|at| now.since(at) < DRAIN_INTERVAL);
+        if self.latency <= limit || has_drained {
+            self.above_target = None;
         }
     }
 
@@ -277,6 +297,25 @@ mod tests {
         record(&mut near, 100, 300, true, true);
         record(&mut far, 100, 300, true, true);
         assert_eq!((near.limit(), far.limit()), (MIN, 87));
+    }
+
+    #[test]
+    fn queue_that_only_some_jobs_tolerate_is_drained_rarely() {
+        let mut window = Window::new(TIMEOUT, false);
+        let mut drains = Vec::new();
+        for trip in 0..100 {
+            let is_empty = window.phase != Phase::Steady;
+            let started = Instant::from_nanos(trip * 150_000_000);
+            let sample = Sample {
+                started,
+                ended: started.after(Duration::from_millis(if is_empty { 1 } else { 150 })),
+                timeout: TIMEOUT / (1 + trip as u32 % 2),
+                answered: true,
+            };
+            window.record(sample, MIN, true);
+            drains.extend((window.phase == Phase::Draining).then_some(trip));
+        }
+        assert_eq!(drains, [5, 75]);
     }
 
     #[test]
