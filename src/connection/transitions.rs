@@ -68,6 +68,7 @@ impl Connection {
         self.events
             .extend(needs_marker.then_some(Event::Identifying));
         self.read_replies(0, now);
+        self.liveness.on_connected(self.connect_timeout());
     }
 
     /// Handles the server's identity, which is read in the handshake, and again when its data has changed.

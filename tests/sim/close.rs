@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::World;
 use quorumlock::{AcquireError, CloseError, Guard, Loss};
 
-use crate::common::{JOB, acquire, finish, ms, process, run, world};
+use crate::common::{JOB, acquire, finish, ms, process, run, set_round_trip, world};
 
 const TTL: Duration = ms(30_000);
 const LOCKS: usize = 50;
@@ -60,6 +60,42 @@ fn close_gives_up_on_silent_nodes() {
     let (outcome, took) = close([None, None, Some(4), Some(4), Some(4)]);
     assert!(outcome.is_ok(), "{outcome:?} after {took:?}");
     assert!(took < ms(1_500), "{took:?}");
+}
+
+#[test]
+fn stall_in_the_handshake_does_not_prolong_close() {
+    let world = world(3);
+    process(&world, TTL);
+    world.server(2).hang();
+    let me = process(&world, TTL);
+    run(&world, ms(1_500));
+    world.server(2).resume();
+    world.server(2).hang();
+    run(&world, ms(10));
+    let _guard = acquire(&world, &me);
+    let closed = world.spawn(me.0, async move { me.1.close().await });
+    finish(&world, &closed, ms(2_100)).unwrap();
+}
+
+#[test]
+fn close_counts_a_ttl_from_the_arrival_of_its_request() {
+    for (closes_at, ends_at) in [(1_050, 1_100..1_500), (1_250, 1_250..1_260)] {
+        let world = world(3);
+        set_round_trip(&world, ms(200));
+        let (me, client) = process(&world, ms(1_000));
+        let call = world.spawn(me, client.lock(JOB).auto_extend(false).acquire());
+        let guard = finish(&world, &call, TTL).unwrap();
+        let sent = world.elapsed();
+        let call = world.spawn(me, async move { guard.extend().await.map(|_| guard) });
+        let guard = finish(&world, &call, TTL).unwrap();
+        (0..3).for_each(|node| world.server(node).kill());
+        finish(&world, &world.spawn(me, guard.release()), TTL).unwrap_err();
+        run(&world, sent + ms(closes_at) - world.elapsed());
+        let closed = world.spawn(me, async move { client.close().await });
+        finish(&world, &closed, TTL).unwrap();
+        let took = world.elapsed() - sent;
+        assert!(ends_at.contains(&took.as_millis()), "{took:?}");
+    }
 }
 
 #[test]

@@ -158,7 +158,9 @@ impl ReleaseRound {
     ) {
         // The time spent in the scheduler must not count as latency of the nodes.
         self.job = self.job.map(|_| now);
-        let (owner, until) = (self.owner, self.expired_at);
+        // A key's TTL begins only when its request arrives.
+        let transit = common.scheduler.latency();
+        let (owner, until) = (self.owner, self.expired_at.after(transit));
         // Only Redis has a record for each ticket. Elsewhere there is one for each lock.
         let has_record = matches!(self.subject, Subject::AttachedLease | Subject::Ticket)
             && common.config.is_redis();
