@@ -14,6 +14,7 @@ mod seat;
 mod serve;
 mod thumbnail;
 
+use std::future::pending;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use self::http_status::http_status;
+use self::on_timer::on_timer;
 use self::run_to_end::run_to_end;
 use self::serve::serve;
 
@@ -122,6 +124,36 @@ async fn leader_stops_cleanly_in_an_outage() {
     };
     let server = tokio::spawn(async {});
     serve(&cluster.client(), server, sigterm).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_resigns_if_its_server_panics() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let client = cluster.client();
+    let _request = client.lock("job").await.unwrap();
+    let server = tokio::spawn(async {
+        sleep(TTL).await;
+        panic!("the server fails")
+    });
+    let served = timeout(2 * TTL, serve(&client, server, pending())).await;
+    assert!(served.expect("it stops leading").is_err());
+    sleep(TTL / 10).await;
+    assert_eq!(cluster.copies("scheduler"), 0);
+    assert_eq!(cluster.copies("job"), 3, "requests may still be working");
+}
+
+/// The job's timer ends at SIGTERM, as it does in the recipe's `select!`.
+#[tokio::test(start_paused = true)]
+async fn cancelled_job_does_not_delay_a_shutdown_in_an_outage() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let client = cluster.client();
+    cluster.nodes().iter().for_each(Node::hang);
+    let sigterm = async {
+        let job = timeout(TTL, on_timer(&client, async |_held| Ok(())));
+        assert!(job.await.is_err(), "the job still waits");
+    };
+    let served = timeout(2 * TTL, serve(&client, tokio::spawn(async {}), sigterm));
+    served.await.unwrap().unwrap();
 }
 
 /// The server waits for its tasks as the axum example does: each has a receiver of one channel.

@@ -7,11 +7,14 @@ pub async fn serve(
     sigterm: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let work = async |_leader| std::future::pending().await;
-    tokio::select! {
-        result = client.lock("scheduler").lead("web-1", work) => result?,
-        () = sigterm => {} // Dropping the campaign resigns.
-    }
-    server.await?;
+    let campaign = async {
+        tokio::select! {
+            result = client.lock("scheduler").lead("web-1", work) => anyhow::Ok(result?),
+            () = sigterm => Ok(()), // Dropping the campaign resigns.
+        }
+    };
+    // If the server panics, this drops the campaign too.
+    tokio::try_join!(campaign, async { anyhow::Ok(server.await?) })?;
     if let Err(error) = client.close().await {
         eprintln!("{error}"); // An outage: the locks expire instead.
     }
