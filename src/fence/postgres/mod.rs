@@ -91,7 +91,8 @@ fn describe(error: &tokio_postgres::Error) -> String {
 }
 
 fn describe_with_fix(error: &tokio_postgres::Error) -> String {
-    const FIX: &str = "run `quorumlock sql --fence | psql`, or `fence::postgres::CREATE_TABLE`";
+    const FIX: &str = "run `quorumlock sql --fence | psql -v ON_ERROR_STOP=1 DATABASE`, \
+                       or `fence::postgres::CREATE_TABLE`";
     // Callers may also convert the errors of their own statements to this type. So check the message for the fence
     // table's name, and not only the SQLSTATE code.
     let is = |state: SqlState, name: &str| {

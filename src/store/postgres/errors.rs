@@ -30,8 +30,8 @@ const CODES: [(&str, FaultKind); 13] = [
     ("57014", FaultKind::Busy),
 ];
 
-const NO_TABLE: &str = "the table quorumlock_lease is missing: run `quorumlock sql | psql`, or copy \
-                        0002_quorumlock_lease.up.sql into your migrations";
+const NO_TABLE: &str = "the table quorumlock_lease is missing: run `quorumlock sql | psql -v ON_ERROR_STOP=1 DATABASE`, \
+                        or copy 0002_quorumlock_lease.up.sql into your migrations";
 
 /// The user lacks a permission.
 pub(super) fn denied() -> Fault {

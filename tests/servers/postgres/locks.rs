@@ -28,7 +28,8 @@ fn missing_table_error_explains_the_fix() {
         assert!(matches!(refused, AcquireError::Rejected(_)), "{refused}");
         assert_eq!(kind(&refused), Some(FaultKind::NotSetUp));
         let text = refused.to_string();
-        assert!(text.contains("run `quorumlock sql | psql`"), "{text}");
+        let remedy = "run `quorumlock sql | psql -v ON_ERROR_STOP=1 DATABASE`";
+        assert!(text.contains(remedy), "{text}");
         let report = client.check().await;
         assert_eq!(report.findings[0].severity, Severity::Critical, "{report}");
         server.psql(quorumlock::POSTGRES_TABLE);

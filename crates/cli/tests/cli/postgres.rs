@@ -27,7 +27,8 @@ fn every_subcommand_works_on_postgresql() {
     };
     let (code, _, errors) = run(&["run", "job", "true"]);
     assert_eq!(code, Some(69), "{errors}");
-    assert!(errors.contains("run `quorumlock sql | psql`"), "{errors}");
+    let remedy = "run `quorumlock sql | psql -v ON_ERROR_STOP=1 DATABASE`";
+    assert!(errors.contains(remedy), "{errors}");
     let (_, sql, _) = run(&["sql"]);
     server.psql(&sql);
 
