@@ -127,6 +127,8 @@ impl Hub {
             .for_each(|node| node.set_activity(activity));
         self.report_releases(now);
         self.engine.publish_health(now);
+        #[cfg(debug_assertions)]
+        self.engine.check_invariants();
         !self.engine.is_over() || self.lingers(now)
     }
 

@@ -142,9 +142,14 @@ impl LockTable {
         readers.find(|&id| self.get(id).is_some_and(|entry| entry.has_owner(owner)))
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LockId, &LockEntry)> {
+        let entries = self.entries.iter();
+        entries.map(|(index, entry)| (LockId(index as u32), entry))
+    }
+
     pub(super) fn ids_where(&self, filter: impl Fn(&LockEntry) -> bool) -> Vec<LockId> {
-        let entries = self.entries.iter().filter(|(_, entry)| filter(entry));
-        entries.map(|(index, _)| LockId(index as u32)).collect()
+        let entries = self.iter().filter(|(_, entry)| filter(entry));
+        entries.map(|(id, _)| id).collect()
     }
 
     pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut LockEntry> {

@@ -35,6 +35,13 @@ impl<K: Ord> Timers<K> {
         self.heap.peek().map(|Reverse((moment, _))| *moment)
     }
 
+    /// Whether a timer for `key` fires at `moment` or earlier. This takes linear time.
+    #[cfg(debug_assertions)]
+    pub(super) fn fires_by(&self, moment: Instant, key: &K) -> bool {
+        let mut timers = self.heap.iter();
+        timers.any(|Reverse((at, other))| other == key && *at <= moment)
+    }
+
     /// Takes the earliest timer if it has expired.
     pub(super) fn due(&mut self, now: Instant) -> Option<(Instant, K)> {
         if self.next()? > now {

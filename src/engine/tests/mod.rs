@@ -173,6 +173,8 @@ impl Scene {
         }
         self.engine.handle_timeout(now);
         self.engine.begin(now);
+        #[cfg(debug_assertions)]
+        self.engine.check_invariants();
         self.engine.on_sent();
     }
 
