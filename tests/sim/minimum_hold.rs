@@ -253,9 +253,13 @@ fn random_call(world: &World) -> Result<Tally, String> {
     let (kind, called) = (world.chance(6), world.elapsed());
     let began = Rc::new(Cell::new(None));
     let (clock, locked_work_began) = (world.clone(), Rc::clone(&began));
+    let host = (process, client.clone());
     let task = world.spawn(process, async move {
         let work = async |is_locked: bool| {
             locked_work_began.set(is_locked.then(|| clock.elapsed()));
+            if is_locked && seeds::is_busy(&clock) {
+                call_as_the_work_ends(&clock, &host, work);
+            }
             clock.sleep(work).await;
             Ok::<_, ()>(())
         };
@@ -308,4 +312,22 @@ fn random_call(world: &World) -> Result<Tally, String> {
         granted: began.get().is_some().into(),
         ..Tally::default()
     })
+}
+
+/// Other tasks of the holder's client ask for the lock as its guard is dropped. If one of them got the lock, its own
+/// release would end the minimum early.
+fn call_as_the_work_ends(world: &World, host: &Host, work: Duration) {
+    let lock = host.1.lock(JOB).wait(ms(20));
+    for lock in [
+        lock.clone().retry_attempts(2),
+        lock.clone().wait(ms(0)),
+        lock,
+    ] {
+        let early = world.span(ms(0), 3 * seeds::SLACK);
+        let arrival = world.sleep((work + seeds::SLACK).saturating_sub(early));
+        world.spawn(host.0, async move {
+            arrival.await;
+            drop(lock.acquire().await);
+        });
+    }
 }

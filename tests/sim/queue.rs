@@ -653,6 +653,7 @@ fn queueing_and_non_queueing_clients_do_not_starve() {
 fn free_lock_with_a_live_waiter_is_always_taken() {
     for seed in 0..crate::seeds::count(2, 300) {
         let world = World::new(seed, 3 + 2 * (seed as usize % 2), true);
+        let world = crate::seeds::busy_by_seed(world, seed);
         (0..world.nodes()).for_each(|node| world.server(node).latency(ms(1), ms(6)));
         let connect = |_| {
             connected(

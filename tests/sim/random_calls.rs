@@ -17,7 +17,7 @@ use quorumlock::{AcquireError, AttachError, Client, Guard, LeaseTicket, Lock, Re
 use crate::common::{heal, ms, served, settings};
 use crate::invariants::{Seen, true_errors};
 use crate::late_keys::LateKeys;
-use crate::seeds::{Tally, all_pass, count, is_replay};
+use crate::seeds::{Tally, all_pass, count, draw_pause, is_busy, is_replay};
 use crate::swarm::{LOSSLESS_FAULTS, NAMES, Plan, lossless_fault};
 
 const TTL: Duration = ms(60_000);
@@ -69,7 +69,8 @@ fn drive(world: &World) -> Result<Tally, String> {
         // `attach` waits out an outage as `acquire` does, but only the client's setting limits it.
         let (process, client) = start(world, WAIT, reports)?;
         clients.extend((!calm).then(|| client.clone()));
-        for _ in 0..1 + world.chance(4) {
+        let least = if is_busy(world) && process == 0 { 4 } else { 1 };
+        for _ in 0..least + world.chance(4) {
             let program = Program {
                 seen: Rc::clone(&seen),
                 process,
@@ -190,6 +191,7 @@ impl Program {
         let mut held: Vec<Held> = Vec::new();
         for _ in 0..5 + world.chance(12) {
             match world.chance(9) {
+                _ if is_busy(world) && held.is_empty() && world.chance(2) == 0 => self.work().await,
                 8 if self.closes && world.chance(8) == 0 => {
                     let _ = self.poll(self.client.close()).await;
                 }
@@ -207,6 +209,15 @@ impl Program {
         // Drop the client first, so that the guards outlive it.
         drop(self.client);
         world.sleep(world.span(ms(0), ms(30))).await;
+    }
+
+    /// Takes a lock after a short pause, holds it briefly, and drops it.
+    async fn work(&self) {
+        let world = &self.seen.world;
+        world.sleep(draw_pause(world, ms(30))).await;
+        if let Some(_held) = self.acquire(true).await {
+            world.sleep(draw_pause(world, ms(30))).await;
+        }
     }
 
     /// Randomly polls a future to completion, drops it midway, or leaves it unpolled for a while.
@@ -243,6 +254,9 @@ impl Program {
         }
         if world.chance(6) == 0 {
             lock = lock.max_hold(world.span(ms(1), ms(50)));
+        }
+        if is_busy(world) && world.chance(4) == 0 {
+            lock = lock.retry_attempts(3);
         }
         let lock = match world.chance(4) {
             0 if has_none && self.closes => lock.wait_forever(),

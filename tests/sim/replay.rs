@@ -1,9 +1,10 @@
 //! A seed always gives the same history: on a second run, and in debug and release builds (`scripts/soak --same`).
 
+use crate::seeds::busy_by_seed;
 use crate::swarm::{Plan, run, world_of};
 
 fn history(seed: u64) -> String {
-    let world = world_of(seed, true);
+    let world = busy_by_seed(world_of(seed, true), seed);
     run(&world, Plan::SOUND).unwrap();
     world.log()
 }

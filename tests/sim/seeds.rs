@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use quorumlock::testing::world::World;
 
@@ -44,6 +45,29 @@ pub fn count(short: u64, long: u64) -> u64 {
     number(SEEDS).unwrap_or(support::pick(short, long))
 }
 
+/// How late a sleep may end in a busy world.
+pub const SLACK: Duration = Duration::from_millis(2);
+
+/// Makes the world busy for three seeds in seven. That period is prime to those by which tests choose their nodes.
+pub fn busy_by_seed(world: World, seed: u64) -> World {
+    if seed % 7 < 3 {
+        world.set_slack(SLACK);
+    }
+    world
+}
+
+/// Whether sleeps end together, so that calls, drops, cancellations, replies and timers fall into one step of a client.
+/// That finds little unless several tasks of one client want the same lock, so the workloads then add tasks.
+pub fn is_busy(world: &World) -> bool {
+    !world.slack().is_zero()
+}
+
+/// Draws a pause or a hold of up to `most`. In a busy world, most of them last only a few milliseconds.
+pub fn draw_pause(world: &World, most: Duration) -> Duration {
+    let is_short = is_busy(world) && world.chance(8) > 0;
+    world.span(Duration::ZERO, if is_short { 2 * SLACK } else { most })
+}
+
 /// Runs `seeds` seeds, two at a time. If any fail, panics with the timeline of the first, the errors of all, and a
 /// command that replays one. `test` is the test filter in that command.
 pub fn all_pass(
@@ -53,7 +77,7 @@ pub fn all_pass(
     run: impl Fn(&World) -> Result<Tally, String> + Sync,
 ) -> Tally {
     let replay = |seed| {
-        let world = make(seed, true);
+        let world = busy_by_seed(make(seed, true), seed);
         let outcome = caught(|| run(&world));
         println!("{}", world.log());
         outcome
@@ -74,7 +98,7 @@ pub fn all_pass(
 }
 
 /// Turns a panic into an error, so that it ends only its own seed.
-fn caught(run: impl FnOnce() -> Result<Tally, String>) -> Result<Tally, String> {
+pub fn caught<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("a panic, shown above".into()))
 }
 
@@ -107,7 +131,7 @@ fn run_seeds(
             if seed >= end {
                 break;
             }
-            match caught(|| run(&make(seed, false))) {
+            match caught(|| run(&busy_by_seed(make(seed, false), seed))) {
                 Ok(tally) => {
                     let mut sum = sum.lock().unwrap();
                     sum.granted += tally.granted;

@@ -11,7 +11,7 @@ use quorumlock::{Client, Guard, Lock, RestartGuard};
 
 use crate::common::{JOB, heal, ms, settings};
 use crate::invariants::{Seen, leftovers, liveness, secrets, true_errors};
-use crate::seeds::Tally;
+use crate::seeds::{Tally, draw_pause, is_busy};
 
 mod nemesis;
 
@@ -130,7 +130,7 @@ fn drive(world: &World, plan: Plan) -> Result<Tally, String> {
     })
 }
 
-/// Starts a process with one client, and one worker or two.
+/// Starts a process with one client, and one worker or two. The first process of a busy world has two more.
 fn start(
     seen: &Rc<Seen>,
     guard: RestartGuard,
@@ -147,7 +147,8 @@ fn start(
         // which would block all grants.
         .fencing(!seen.plan.stepped_clocks);
     let (process, client) = world.client(config).map_err(|error| error.to_string())?;
-    for _ in 0..1 + world.chance(2) {
+    let least = if is_busy(world) && process == 0 { 3 } else { 1 };
+    for _ in 0..least + world.chance(2) {
         let worker = Worker {
             seen: Rc::clone(seen),
             process,
@@ -186,7 +187,7 @@ impl Worker {
     async fn work(self) {
         let (world, process) = (&self.seen.world, self.process);
         while self.storm.get() {
-            world.sleep(world.span(ms(0), ms(150))).await;
+            world.sleep(draw_pause(world, ms(150))).await;
             let (lock, alone) = self.lock();
             let extends = world.chance(4) > 0;
             let mut lock = lock.auto_extend(extends);
@@ -194,9 +195,12 @@ impl Worker {
                 lock = lock.ttl(world.span(self.seen.longest, self.seen.longest * 60));
             }
             let wait = [ms(0), ms(300), ms(1_500)][world.chance(3) as usize];
-            let lock = lock.wait(wait);
+            let mut lock = lock.wait(wait);
+            if is_busy(world) && world.chance(4) == 0 {
+                lock = lock.retry_attempts(3);
+            }
             let drop_after = match world.chance(4) {
-                0 => world.span(ms(0), ms(150)),
+                0 => draw_pause(world, ms(150)),
                 _ => ms(10_000),
             };
             let began = world.elapsed();
@@ -244,7 +248,7 @@ impl Worker {
     async fn hold(&self, mut guard: Guard, alone: bool) {
         let (seen, world) = (&self.seen, &self.seen.world);
         let still = seen.grant(self.process, &guard, alone, false);
-        let span = world.span(ms(0), seen.ttl * 2);
+        let span = draw_pause(world, seen.ttl * 2);
         match world.chance(8) {
             7 => {
                 world.sleep(span / 8).await;

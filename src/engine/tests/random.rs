@@ -414,7 +414,10 @@ impl Play {
             55..58 if self.nodes[index].connected => self.scene.event(index, Event::Responsive),
             _ => self.serve(index, false),
         }
-        self.pass_on();
+        // Otherwise the next action falls into the same step of the engine.
+        if self.draw(3) > 0 {
+            self.pass_on();
+        }
         self.assert_mutual_exclusion();
     }
 

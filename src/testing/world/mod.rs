@@ -82,6 +82,8 @@ struct Inner {
     checks: RefCell<Vec<Check>>,
     /// The number of steps since the clock last advanced.
     steps: Cell<u32>,
+    /// See [`World::set_slack`].
+    slack: Cell<Duration>,
 }
 
 type Check = Rc<dyn Fn(&World) -> Result<(), String>>;
@@ -123,6 +125,7 @@ impl World {
             rng: RefCell::new(rng),
             checks: RefCell::default(),
             steps: Cell::new(0),
+            slack: Cell::default(),
         }))
     }
 
@@ -179,6 +182,20 @@ impl World {
     #[must_use]
     pub fn sleep(&self, span: Duration) -> Sleep {
         self.0.executor.sleep(self.now().after(span))
+    }
+
+    /// Lets a sleep end up to `slack` late, together with other sleeps or with a client's next reply or timer.
+    ///
+    /// Latencies and sleeps are drawn in nanoseconds. So without slack, which is the default, two tasks hardly ever act
+    /// within one step of their client, whereas real threads do that all the time.
+    pub fn set_slack(&self, slack: Duration) {
+        self.0.slack.set(slack);
+    }
+
+    /// How late a sleep may end.
+    #[must_use]
+    pub fn slack(&self) -> Duration {
+        self.0.slack.get()
     }
 
     /// The time since the world began.

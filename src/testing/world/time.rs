@@ -48,10 +48,15 @@ impl World {
             }
         }
         let limit = Clock::START.after(limit);
-        match self.next_moment(now) {
+        let wake_up = self.next_wake_up(now);
+        let nodes = self.0.cluster.nodes.iter();
+        let servers = nodes.filter_map(|node| node.server().due());
+        match servers.chain(wake_up).min() {
             Some(next) if next <= limit => {
                 self.0.clock.wall_clock.set(next);
-                self.0.executor.wake_sleepers(next);
+                if wake_up == Some(next) {
+                    self.0.executor.wake_sleepers(next);
+                }
                 Step::Advanced
             }
             _ => Step::Idle,
@@ -81,13 +86,12 @@ impl World {
         }
     }
 
-    /// The time of the next scheduled event.
-    fn next_moment(&self, now: Instant) -> Option<Instant> {
+    /// When the tasks whose sleeps are over wake up: with the next step of a hub, or when the slack is used up.
+    fn next_wake_up(&self, now: Instant) -> Option<Instant> {
         let hub = self.next_process(now).map(|(due, _)| due);
-        let nodes = self.0.cluster.nodes.iter();
-        let servers = nodes.filter_map(|node| node.server().due());
-        let sleepers = self.0.executor.next_sleeper();
-        servers.chain(hub).chain(sleepers).min()
+        let sleeper = self.0.executor.next_sleeper();
+        let latest = sleeper.map(|until| until.after(self.slack()));
+        hub.into_iter().chain(latest).min()
     }
 
     /// Runs for exactly `span`.
@@ -126,6 +130,24 @@ mod tests {
     use std::task::Poll;
 
     use super::*;
+
+    #[test]
+    fn slack_lets_sleeps_end_together() {
+        let ms = Duration::from_millis;
+        for (slack, expected) in [(0, [10, 11, 13]), (2, [12, 12, 15])] {
+            let world = World::new(1, 1, false);
+            world.set_slack(ms(slack));
+            let tasks = [10, 11, 13].map(|length| {
+                let clock = world.clone();
+                world.spawn_outside(async move {
+                    clock.sleep(ms(length)).await;
+                    clock.elapsed()
+                })
+            });
+            world.run_for(ms(20)).unwrap();
+            assert_eq!(tasks.map(|task| task.take().unwrap()), expected.map(ms));
+        }
+    }
 
     #[test]
     fn livelock_is_reported_as_an_error() {

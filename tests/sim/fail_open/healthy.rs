@@ -49,6 +49,14 @@ fn random_service(world: &World) -> Result<Tally, String> {
             ms(20)
         };
         calls.push(start(world, who, &lock, work));
+        if seeds::is_busy(world) && number % 5 == 0 {
+            // More tasks ask for the same lock, at about the time when the first one's work ends.
+            world.run_for(ms(15) + latency)?;
+            for _ in 0..3 {
+                world.run_for(seeds::draw_pause(world, latency))?;
+                calls.push(start(world, who, &lock, seeds::draw_pause(world, ms(20))));
+            }
+        }
         world.run_for(world.span(ms(0), 4 * latency))?;
         // A new client whose handshake is cut takes the node to be down.
         if number % 15 == 7 && who.0 == clients[0].0 {

@@ -1,5 +1,7 @@
 //! Runs a program on simulated nodes, of which a minority fails.
 
+use std::time::Duration;
+
 use quorumlock::testing::world::World;
 
 use super::judge::{Judge, Outage, Violation};
@@ -28,6 +30,8 @@ pub struct Case {
     /// One outage for each of the first nodes.
     pub outages: Vec<Outage>,
     pub step: Option<ClockStep>,
+    /// How late a sleep may end.
+    pub slack: Duration,
 }
 
 impl Case {
@@ -65,6 +69,7 @@ impl Case {
             nodes,
             outages,
             step,
+            slack: dice.slack(),
         }
     }
 
@@ -81,6 +86,7 @@ impl Case {
     /// Runs the case. With `logged`, it prints the world's timeline.
     pub fn run(&self, logged: bool) -> Vec<Record> {
         let world = World::new(self.seed, self.nodes, logged);
+        world.set_slack(self.slack);
         let config = self.program.settings.apply(world.cluster().config());
         let round_trip = duration(self.program.round_trip);
         let mut clients = Vec::new();

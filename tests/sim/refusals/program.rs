@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use quorumlock::testing::world::World;
-use quorumlock::{AcquireError, Client, Lock, Loss};
+use quorumlock::{AcquireError, Client, Guard, Lock, Loss};
 
 use super::settings::Settings;
 
@@ -56,7 +56,7 @@ impl Kind {
         }
     }
 
-    fn lock(self, client: &Client) -> Lock {
+    pub fn lock(self, client: &Client) -> Lock {
         match self {
             Kind::Writer | Kind::Other => client.lock(self.names()[0]),
             Kind::Reader => client.lock("a").shared(),
@@ -109,19 +109,10 @@ impl Call {
             Either::Left((result, _)) => Some(result),
             Either::Right(_) => None,
         };
-        let mut record = Record {
-            call,
-            end: now(),
-            held: Vec::new(),
-            until: now(),
-            error: None,
-            loss: None,
-        };
+        let mut record = Record::new(call, now());
         match result {
             Some(Ok(guard)) => {
-                for name in guard.resources() {
-                    record.held.push(String::from_utf8_lossy(name).into());
-                }
+                record.grant(&guard);
                 select(guard.lost(), pin!(sleep(duration(self.hold)))).await;
                 (record.until, record.loss) = (now(), guard.loss());
             }
@@ -133,6 +124,24 @@ impl Call {
 }
 
 impl Record {
+    /// The record of a call that has ended at `end`, so far without a lock or an error.
+    pub fn new(call: Call, end: Millis) -> Record {
+        Record {
+            call,
+            end,
+            held: Vec::new(),
+            until: end,
+            error: None,
+            loss: None,
+        }
+    }
+
+    pub fn grant(&mut self, guard: &Guard) {
+        for name in guard.resources() {
+            self.held.push(String::from_utf8_lossy(name).into());
+        }
+    }
+
     /// From the call's start to its end.
     pub fn period(&self) -> (Millis, Millis) {
         (self.call.at, self.end)
@@ -226,6 +235,10 @@ impl Program {
                 });
             }
             start += 2 * length + 200;
+            if !dice.slack().is_zero() && one_in(dice, 3) {
+                calls.extend(burst(dice, kinds, clients, start, round_trip));
+                start += 200 + 30 * round_trip;
+            }
         }
         calls.sort_by_key(|call| call.at);
         Program {
@@ -242,4 +255,29 @@ impl Program {
             .max()
             .unwrap_or(0)
     }
+}
+
+/// A scene for a busy world. The tasks of one client call within a few milliseconds of each other's drops.
+fn burst(
+    dice: &World,
+    kinds: &[Kind],
+    clients: u64,
+    start: Millis,
+    round_trip: Millis,
+) -> Vec<Call> {
+    let (client, usual) = (dice.chance(clients) as usize, pick(dice, kinds));
+    let call = |index| Call {
+        client,
+        kind: pick(dice, &[usual, usual, pick(dice, kinds)]),
+        at: start
+            + if index < 2 {
+                0
+            } else {
+                up_to(dice, round_trip + 12)
+            },
+        wait: pick(dice, &[0, 15, 5_000, 5_000]),
+        hold: 1 + up_to(dice, 5),
+        cancels: one_in(dice, 12),
+    };
+    (0..5 + dice.chance(4)).map(call).collect()
 }

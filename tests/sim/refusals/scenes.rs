@@ -46,6 +46,7 @@ fn case((nodes, down): (usize, usize), settings: &[Setting], calls: Vec<Call>) -
         nodes,
         outages: vec![outage; down],
         step: None,
+        slack: ms(0),
     }
 }
 
