@@ -16,6 +16,7 @@ use judge::Violation;
 
 mod case;
 mod judge;
+mod orders;
 mod program;
 mod scenes;
 mod settings;
