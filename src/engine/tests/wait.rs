@@ -268,3 +268,34 @@ fn subscription_ends_with_its_last_watcher() {
     });
     assert_eq!(requests, ["", "UUU"]);
 }
+
+/// Until then, the timeout answers new tries, and the slow nodes get no request.
+#[test]
+fn timeout_is_out_of_date_after_a_bounded_time() {
+    for (timeout, max_delay, current_for) in [
+        (50, 200, 200),
+        (50, 500, 500),
+        (50, 6_000, 500),
+        (800, 500, 500),
+        (800, 6_000, 800),
+    ] {
+        let mut scene = Scene::connected_with(|config| config.node_timeout = ms(timeout));
+        let drift = Drift::new(0.0, ms(0)).unwrap();
+        let mut terms = terms();
+        terms.timing = Timing::new(ms(10_000), drift, ms(timeout), ms(0)).unwrap();
+        (terms.retry.delay, terms.retry.max_delay) = (ms(max_delay), ms(max_delay));
+        let _waiter = scene.acquire_on(terms.clone(), Wait::Forever);
+        scene.after(ms(timeout));
+        let mut asks_after = |span| {
+            scene.requests();
+            scene.after(span);
+            let _try = scene.acquire_on(terms.clone(), Wait::For(ms(0)));
+            let requests = scene.requests();
+            requests
+                .iter()
+                .any(|(_, request)| matches!(request.op, Op::Grant { .. }))
+        };
+        assert!(!asks_after(ms(current_for - 1)), "{timeout}, {max_delay}");
+        assert!(asks_after(ms(2)), "{timeout}, {max_delay}");
+    }
+}

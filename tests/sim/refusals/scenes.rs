@@ -6,7 +6,7 @@ use super::case::{Case, LEAD, NEVER};
 use super::judge::Outage;
 use super::program::{Call, Kind, Millis, Program};
 use super::settings::Settings;
-use crate::common::{JOB, acquire, acquiring, connected, ms, world};
+use crate::common::{JOB, acquire, acquiring, connected, finish, heal, ms, run, world};
 
 type Setting = (&'static str, &'static str);
 
@@ -89,6 +89,35 @@ fn new_caller_ends_a_pause() {
             calls.extend([call(1, kind, 100, 5_000, 0), call(1, kind, 500, wait, 0)]);
             assert_passes(case((3, 0), &[polling], calls), 2);
         }
+    }
+}
+
+/// The first round meets a stall, and the pause after it would outlast the wait.
+#[test]
+fn old_timeout_refuses_no_free_lock() {
+    for (kind, has_second_caller) in KINDS
+        .into_iter()
+        .flat_map(|kind| [(kind, false), (kind, true)])
+    {
+        let world = world(3);
+        let config = world.cluster().config().retry_delay(ms(6_000));
+        let (process, client) = connected(&world, config.retry_jitter(Jitter::None));
+        let call = |wait| world.spawn(process, kind.lock(&client).wait(wait).run(async |_| ()));
+        (0..3).for_each(|node| world.server(node).hang());
+        let waiter = call(ms(5_000));
+        run(&world, ms(1_200));
+        heal(&world);
+        run(&world, ms(1_000));
+        if has_second_caller {
+            // The waiter is ahead, so the try may find the lock taken by it.
+            let error = finish(&world, &call(ms(0)), ms(100)).err();
+            assert!(
+                error.as_ref().is_none_or(|error| error.is_contended()),
+                "{kind:?}: {error:?}"
+            );
+        }
+        let outcome = finish(&world, &waiter, ms(5_000));
+        assert!(outcome.is_ok(), "{kind:?}: {outcome:?}");
     }
 }
 
