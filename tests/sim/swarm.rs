@@ -59,6 +59,10 @@ const LONGEST: u32 = 3;
 /// The duration of the phase in which faults are injected.
 const STORM: Duration = ms(3_000);
 
+/// The process in which several workers compete if the world is busy, and its `node_timeout`.
+const CROWDED: ProcessId = 0;
+const CROWDED_TIMEOUT: Duration = ms(70);
+
 /// The world of a seed. In one of 16 worlds a server has two addresses.
 pub fn world_of(seed: u64, logged: bool) -> World {
     let nodes = [3, 5][seed as usize % 2];
@@ -130,7 +134,7 @@ fn drive(world: &World, plan: Plan) -> Result<Tally, String> {
     })
 }
 
-/// Starts a process with one client, and one worker or two. The first process of a busy world has two more.
+/// Starts a process with one client, and one worker or two. The crowded process has two more.
 fn start(
     seen: &Rc<Seen>,
     guard: RestartGuard,
@@ -138,7 +142,8 @@ fn start(
     workers: &mut Vec<Task<()>>,
 ) -> Result<(), String> {
     let (world, ttl) = (&seen.world, seen.ttl);
-    let config = settings(world, ttl)
+    let is_crowded = is_busy(world) && world.processes() == CROWDED;
+    let mut config = settings(world, ttl)
         .max_ttl(seen.longest)
         .restart_guard(guard)
         .cohort_max_time([ms(0), ms(200), ttl * 4][world.chance(3) as usize])
@@ -146,8 +151,12 @@ fn start(
         // Fencing is off if clocks jump. Jumps can move the nodes' stored tokens too far apart to agree on a token,
         // which would block all grants.
         .fencing(!seen.plan.stepped_clocks);
+    if is_crowded {
+        // Its pauses after a timeout then outlast `retry.max_delay`, so that new callers end them.
+        config = config.node_timeout(CROWDED_TIMEOUT).retry_max_delay(ms(20));
+    }
     let (process, client) = world.client(config).map_err(|error| error.to_string())?;
-    let least = if is_busy(world) && process == 0 { 3 } else { 1 };
+    let least = if is_crowded { 3 } else { 1 };
     for _ in 0..least + world.chance(2) {
         let worker = Worker {
             seen: Rc::clone(seen),

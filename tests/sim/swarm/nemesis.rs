@@ -7,8 +7,9 @@ use std::time::Duration;
 use quorumlock::testing::world::{Dial, Link, ProcessId, Reset, Restart, World};
 use quorumlock::{FaultKind, RestartGuard};
 
-use super::Plan;
+use super::{CROWDED, CROWDED_TIMEOUT, Plan};
 use crate::common::{JOB, ms};
+use crate::seeds::is_busy;
 
 /// Injects the faults of one seed.
 pub struct Nemesis {
@@ -51,6 +52,9 @@ impl Nemesis {
             let process = world.chance(world.processes() as u64) as usize;
             let span = world.span(ms(1), self.ttl * 2);
             match world.chance(12) {
+                _ if is_busy(world) && world.chance(16) == 0 => {
+                    drop(world.spawn_outside(slow_spell(world.clone(), span)));
+                }
                 0 => world.freeze(process, span),
                 1 | 2 => self.lose_data(world.chance(self.losable) as usize),
                 3 => {
@@ -140,6 +144,16 @@ impl Nemesis {
             _ => server.run_fast(super::rate(world)),
         }
     }
+}
+
+/// All nodes answer the crowded process a little too late, so that its rounds time out while it keeps its quorum.
+async fn slow_spell(world: World, span: Duration) {
+    let links = Vec::from_iter((0..world.nodes()).map(|node| world.link(CROWDED, node)));
+    for link in &links {
+        link.latency(CROWDED_TIMEOUT / 2, CROWDED_TIMEOUT * 2 / 3);
+    }
+    world.sleep(span).await;
+    links.iter().for_each(Link::clear);
 }
 
 /// Cuts the links of `process` one by one in random order, and restores them in another order, so that its messages
