@@ -242,3 +242,26 @@ fn last_try_returns_for_its_own_turn() {
     });
     assert!(outcome.try_recv().unwrap().is_ok());
 }
+
+/// The turn asks for a round, which the missing quorum refuses at once. That must not repeat until the stack overflows.
+#[test]
+fn attempts_end_if_a_turn_meets_an_outage() {
+    let (mut scene, patient, _outcome) = queued(Wait::Forever);
+    let mut limited = terms();
+    limited.retry.attempts = std::num::NonZeroU32::new(4);
+    let (_, mut outcome) = scene.acquire_on(limited, Wait::Forever);
+    for node in 1..3 {
+        scene.event(node, Event::Down(FaultKind::ConnectionRefused.into()));
+    }
+    let (key, message) = (b"{job}".to_vec(), QueueMessage::Turn { listeners: 0 });
+    scene.event(0, Event::Queue { key, message });
+    cancel(&mut scene, patient);
+    for _ in 0..3 {
+        assert!(outcome.try_recv().is_err());
+        scene.after(ms(20));
+    }
+    assert!(matches!(
+        outcome.try_recv(),
+        Ok(Err(AcquireError::Unavailable(_)))
+    ));
+}
