@@ -197,7 +197,10 @@ impl Session {
                 | Op::RecordFounders { .. } => {}
             }
         }
-        let admin_time = self.serve_admin(batch, &mut replies).await?;
+        let admin_time = self.serve_admin(batch, &mut replies, &mut awaited).await?;
+        // A client with a queue itself asks for the notification of a new expiry.
+        awaited.sort_unstable();
+        awaited.dedup();
         let mut time = None;
         // Every batch needs one round trip, which reads the time and sends a pending `LISTEN`.
         let has_other_trip = admin_time.is_some() || !queued.is_empty();
@@ -266,6 +269,13 @@ impl Session {
             {
                 // It was released since the refusal.
                 replies[batch_index] = RETRY_NOW;
+            } else if let Ok(Some(millis)) = mark.try_get::<_, Option<i64>>(1)
+                && let Reply::Held {
+                    left: Some(left), ..
+                } = &mut replies[batch_index]
+            {
+                // The holder may have shortened it since the refusal.
+                *left = Duration::from_millis(millis.max(0).unsigned_abs()).min(*left);
             }
         }
         Ok(committed.time)

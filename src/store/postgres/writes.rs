@@ -127,6 +127,16 @@ impl<'a> Writes<'a> {
         &mut self.all[index].outcome
     }
 
+    /// The keys of the leases whose expiry was written while another client waited. That client sleeps until the expiry
+    /// that it last saw.
+    pub(super) fn awaited_expiries(&self) -> impl Iterator<Item = &'a [u8]> {
+        let is_wanted = |row: &Row| matches!(row.try_get("wanted"), Ok(true));
+        let writes = self.all.iter().filter(move |write| {
+            write.expiry.may_change() && matches!(&write.outcome, Ok(Some(row)) if is_wanted(row))
+        });
+        writes.map(|write| write.target.key)
+    }
+
     /// Carries out the writes. The `others` follow in the first round trip, and their results are returned.
     ///
     /// # Errors

@@ -223,3 +223,26 @@ pub fn lock_left_to_expire_stays_held_for_the_given_time(fixture: &Fixture) {
         );
     });
 }
+
+/// The waiter has seen the whole TTL, and would next look at the lock after a third of that.
+pub fn end_of_a_minimum_wakes_the_waiter(fixture: &Fixture) {
+    const LONG: Duration = Duration::from_secs(36);
+    for queue in [true, false] {
+        let client = || fixture.client_with(|config| config.max_ttl(LONG).ttl(LONG).queue(queue));
+        let (here, there) = (client(), client());
+        block_on(async {
+            let name = format!("queue {queue}");
+            drop(take(&there, "warm").await);
+            let guard = take(&here, &name).await;
+            let waiter = tokio::spawn(there.lock(name).wait(LONG).acquire());
+            tokio::time::sleep(TTL / 2).await;
+            guard.keep_at_least(TTL / 2).await.expect("it is held");
+            guard.release().await.expect("in time");
+            let released = Instant::now();
+            let guard = waiter.await.expect("no panic").expect("it comes free");
+            let waited = released.elapsed();
+            assert!(waited < LONG / 6, "{waited:?} with queue = {queue}");
+            guard.release().await.expect("in time");
+        });
+    }
+}

@@ -75,7 +75,8 @@ suite! {
         forced_release_is_noticed_by_the_holder
         close_releases_all_locks
         status_and_list_show_the_holders
-        lock_left_to_expire_stays_held_for_the_given_time;
+        lock_left_to_expire_stays_held_for_the_given_time
+        end_of_a_minimum_wakes_the_waiter;
     tickets:
         ticket_is_renewed_and_released
         release_wins_beside_renewals;

@@ -1,6 +1,6 @@
 //! Lock behaviour that is specific to PostgreSQL.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumlock::{
     AcquireError, Client, Config, FaultKind, FencingToken, Finding, Lock, Node, RestartGuard,
@@ -302,4 +302,49 @@ fn primary_key_is_not_a_generated_column() {
     let generated = "SELECT count(*) FROM pg_attribute WHERE attgenerated <> ''
                      AND attrelid = 'quorumlock_lease'::regclass";
     assert_eq!(server.psql(generated), "0");
+}
+
+/// The lease is shortened after a grant has read its old expiry, and before that waiter has asked to be notified. A
+/// trigger makes each grant slow, so that the write falls into each of the waiter's first rounds in turn.
+#[test]
+fn minimum_that_ends_during_a_refusal_is_noticed() {
+    const STALL: Duration = Duration::from_millis(500);
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END $$;
+         CREATE TRIGGER stall BEFORE INSERT ON quorumlock_lease FOR EACH STATEMENT EXECUTE FUNCTION stall()",
+    );
+    let client = || open(patient([server.url("postgres")], 60 * TTL).queue(false));
+    block_on(futures::future::join_all((0..4).map(async |round| {
+        let (name, delay) = (&format!("job {round}"), STALL * round + STALL / 2);
+        let (here, there) = (client(), client());
+        there.status(name).await.expect("a name");
+        let guard = take(&here, name).await;
+        let waiter = tokio::spawn(there.lock(name).wait(PLENTY).acquire());
+        tokio::time::sleep(delay).await;
+        guard.keep_at_least(2 * STALL).await.expect("it is held");
+        guard.release().await.expect("in time");
+        let released = Instant::now();
+        let _guard = waiter.await.expect("no panic").expect("it comes free");
+        let waited = released.elapsed();
+        assert!(waited < PLENTY / 2, "{waited:?} after round {round}");
+    })));
+}
+
+/// The server commits notifications one at a time, so a lock that nobody waits for must not send any.
+#[test]
+fn end_of_a_minimum_without_waiters_sends_no_notification() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql("ALTER DATABASE postgres SET log_statement = 'all'");
+    let client = open(patient([server.url("postgres")], 10 * TTL).queue(false));
+    block_on(async {
+        let guard = client.lock("job").at_least(5 * TTL).await;
+        guard.expect("it is free").release().await.expect("in time");
+        client.close().await.expect("nothing to release");
+    });
+    let log = server.log();
+    assert!(log.contains("labelled AS"), "{log}");
+    assert!(!log.contains("pg_notify"), "{log}");
 }
