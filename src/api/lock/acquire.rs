@@ -9,13 +9,14 @@ use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
 use super::call::unfinished;
+use super::long::learn_session_limit;
 use super::{Lock, LockPart, Names, Target, all, any};
 use crate::api::RareStep;
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::engine::{Acquired, Handle, Secret};
-use crate::error::{AcquireError, Attempt, Headline, Loss, RunError, Vote};
+use crate::error::{AcquireError, Attempt, Headline, Loss, RunError, Vote, WaitLimit};
 use crate::quorum::{NodeSet, Wait};
 
 impl Lock {
@@ -234,25 +235,53 @@ impl Lock {
                 outcome = repeated;
                 continue;
             }
-            let starts_again = match &outcome {
-                Err(AcquireError::Unavailable(attempt)) => {
-                    std::mem::take(&mut may_await_votes) && self.await_votes(attempt).await
+            outcome = match &outcome {
+                Err(AcquireError::Unavailable(attempt))
+                    if std::mem::take(&mut may_await_votes) && self.await_votes(attempt).await =>
+                {
+                    self.claim_once(None, wait, ticket, span).await
                 }
-                Err(AcquireError::Rejected(attempt)) => {
-                    std::mem::take(&mut may_shorten) && self.learn_session_limit(attempt)
+                Err(AcquireError::Rejected(attempt))
+                    if std::mem::take(&mut may_shorten)
+                        && learn_session_limit(self.parts(), attempt).is_some() =>
+                {
+                    self.resume(attempt.waited, wait, ticket, span).await
                 }
-                _ => false,
+                _ => break,
             };
-            if !starts_again {
-                break;
-            }
-            outcome = self.claim_once(None, wait, ticket, span).await;
         }
         match (outcome, &self.options) {
             (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
             (Err(AcquireError::Invalid(error)), _) => Err(refused(error).into()),
             (outcome, _) => outcome,
         }
+    }
+
+    /// Asks again for a call that has `waited` for a part of its `wait`. An error describes the whole call.
+    async fn resume(
+        &self,
+        waited: Duration,
+        wait: Wait,
+        ticket: Option<&Secret>,
+        span: &Span,
+    ) -> Result<Guard, AcquireError> {
+        let whole = match wait {
+            Wait::For(whole) if !whole.is_zero() => whole,
+            _ => return self.claim_once(None, wait, ticket, span).await,
+        };
+        let rest = Wait::For(whole.saturating_sub(waited));
+        let outcome = self.claim_once(None, rest, ticket, span).await;
+        outcome.map_err(|error| {
+            let Some(attempt) = error.attempt() else {
+                return error;
+            };
+            let waited = waited + attempt.waited;
+            let limit = match attempt.limit {
+                Some(WaitLimit::Attempts(_)) => attempt.limit,
+                _ => (waited >= whole).then_some(WaitLimit::Time(whole)),
+            };
+            error.ended_by(limit, waited)
+        })
     }
 
     /// Makes one more try for a call whose `wait` has ended on a dropped connection. Finding the drop takes about one node

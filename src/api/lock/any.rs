@@ -25,6 +25,7 @@ use thin_vec::ThinVec;
 use tokio::sync::Semaphore;
 
 use super::call::{Call, Deadline, alarm, send_all};
+use super::long::learn_session_limit;
 use crate::api::guard::Guard;
 use crate::api::overrides::Overrides;
 use crate::engine::{AcquireKind, Acquired, Demand, Handle};
@@ -111,10 +112,25 @@ impl Request {
         while let Some((index, result)) = answers.next().await {
             match result {
                 Ok(won) => return Ok((index, won)),
+                Err(error) if self.shortens_lease(index, &error) => {
+                    answers.extend(self.send(&[index], wait, Some(limit), &kind)?);
+                }
                 Err(error) => refusal.add(error)?,
             }
         }
         Err(refusal.into_error())
+    }
+
+    /// Whether ZooKeeper has rejected this lock for its TTL, and the next request asks for a lease within its limit. Such
+    /// a lock may be free, so it is requested again. The refusal of a held lock would otherwise hide the rejection.
+    fn shortens_lease(&self, index: usize, error: &AcquireError) -> bool {
+        let (AcquireError::Rejected(attempt), part) = (error, &self.pool.parts[index]) else {
+            return false;
+        };
+        learn_session_limit(std::slice::from_ref(part), attempt).is_some_and(|limit| {
+            let terms = part.terms(&part.overrides_or(&self.overrides));
+            terms.is_ok_and(|terms| terms.timing.ttl() <= limit)
+        })
     }
 }
 

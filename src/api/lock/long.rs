@@ -1,8 +1,9 @@
 //! TTLs above `max_ttl`, or above the limit of ZooKeeper's sessions.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use super::Lock;
+use super::{Lock, LockPart};
 use crate::error::{Attempt, Vote};
 use crate::proto::Cause;
 
@@ -56,19 +57,19 @@ impl Lock {
         self.overrides.long_leases = Some(yes);
         self
     }
+}
 
-    /// If ZooKeeper has refused `attempt` for its TTL, records its limit for later attempts, and returns `true`.
-    pub(super) fn learn_session_limit(&self, attempt: &Attempt) -> bool {
-        if let [only] = attempt.votes()
-            && let Vote::Failed(fault) = &only.vote
-            && let Some(Cause::SessionLimit { millis }) = fault.known_cause()
-        {
-            let cores = self.parts().iter().map(|part| &part.core);
-            for core in cores.filter(|core| core.source().names.contains(&only.node)) {
-                core.session_limit.store(*millis, Relaxed);
-            }
-            return true;
+/// If ZooKeeper has refused `attempt` for its TTL, records its limit for later attempts at `parts`, and returns it.
+pub(super) fn learn_session_limit(parts: &[LockPart], attempt: &Attempt) -> Option<Duration> {
+    if let [only] = attempt.votes()
+        && let Vote::Failed(fault) = &only.vote
+        && let Some(Cause::SessionLimit { millis }) = fault.known_cause()
+    {
+        let cores = parts.iter().map(|part| &part.core);
+        for core in cores.filter(|core| core.source().names.contains(&only.node)) {
+            core.session_limit.store(*millis, Relaxed);
         }
-        false
+        return Some(Duration::from_millis(*millis));
     }
+    None
 }

@@ -185,7 +185,15 @@ impl ZookeeperStore {
                 let grant = Grant::new(key, owner, *ttl_millis, *proposal);
                 retry(|| locks.grant(grant, Queueing::outside(*yields, *contended))).await
             }
-            Op::Queue { key, op } => self.queues.execute(self, key, op).await,
+            Op::Queue { key, op } => {
+                if let QueueOp::Grant { ttl_millis, .. } = op
+                    && let ttl = Duration::from_millis(*ttl_millis)
+                    && let Err(why) = locks.pool.check_waiters_ttl(ttl).await
+                {
+                    return Reply::Failed(why);
+                }
+                self.queues.execute(self, key, op).await
+            }
             Op::Extend {
                 key,
                 owner,

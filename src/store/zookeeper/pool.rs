@@ -26,6 +26,9 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(6);
 /// The lower limit of the connect timeout of an extra session.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(750);
 
+/// The `maxSessionTimeout` of a server with the usual `tickTime` of 2 s.
+const USUAL_MAX_TIMEOUT: Duration = Duration::from_secs(40);
+
 pub(super) struct Pool {
     /// The session that the client connected with. It also serves all reads and watches.
     pub(super) first: Arc<Session>,
@@ -49,6 +52,8 @@ struct State {
     /// timeout to it.
     min_timeout: Option<Duration>,
     max_timeout: Option<Duration>,
+    /// Whether a waiter has asked for `maxSessionTimeout`. That is done once for each connection, even if it fails.
+    was_max_probed: bool,
     /// When the latest attempt to open a session failed, the pause after it, and why it failed.
     last_failure: Option<(Instant, Duration, Fault)>,
 }
@@ -80,7 +85,7 @@ impl Pool {
     fn learn_limits(&self, requested: Duration, session: &Session) {
         let mut state = locked(&self.state);
         // The request was rounded up to whole milliseconds.
-        if session.timeout > requested + Duration::from_millis(1) {
+        if session.timeout > requested.saturating_add(Duration::from_millis(1)) {
             state.min_timeout = Some(session.timeout);
         } else if session.timeout < requested {
             state.max_timeout = Some(session.timeout);
@@ -103,13 +108,31 @@ impl Pool {
     /// The server's `minSessionTimeout`. If it is not known yet, a temporary connection requests the shortest possible
     /// session, and the server clamps the timeout to that minimum.
     pub(super) async fn min_timeout(&self) -> Option<Duration> {
-        const SHORTEST: Duration = Duration::from_millis(1);
         if locked(&self.state).min_timeout.is_none() {
-            let opened = Session::open(&self.endpoint, None, SHORTEST);
-            let opened = tokio::time::timeout(self.connect_timeout, opened).await;
-            self.learn_limits(SHORTEST, &opened.ok()?.ok()?);
+            self.probe(Duration::from_millis(1)).await;
         }
         locked(&self.state).min_timeout
+    }
+
+    /// As [`Pool::check_ttl`], for a client that joins a queue. It would lose its place if only its grant revealed the
+    /// limit. So a temporary connection asks the server first, if `ttl` is above the usual limit and above every session.
+    pub(super) async fn check_waiters_ttl(&self, ttl: Duration) -> Result<(), Fault> {
+        if ttl > USUAL_MAX_TIMEOUT && self.all().iter().all(|session| session.timeout < ttl) {
+            let _opening = self.opening.lock().await;
+            let was_probed = std::mem::replace(&mut locked(&self.state).was_max_probed, true);
+            if !was_probed && locked(&self.state).max_timeout.is_none() {
+                self.probe(Duration::MAX).await;
+            }
+        }
+        self.check_ttl(ttl)
+    }
+
+    /// Opens a session only to see how the server limits the `requested` timeout, and closes it.
+    async fn probe(&self, requested: Duration) {
+        let opened = Session::open(&self.endpoint, None, requested);
+        if let Ok(Ok(session)) = tokio::time::timeout(self.connect_timeout, opened).await {
+            self.learn_limits(requested, &session);
+        }
     }
 
     /// The session timeout that locks with this TTL need on this server.

@@ -11,6 +11,7 @@ use support::helpers::*;
 use support::*;
 
 mod access;
+mod long_ttls;
 mod minimum;
 mod session_size;
 mod sessions;

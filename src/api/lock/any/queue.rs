@@ -123,6 +123,7 @@ impl Queue {
                     waker.wake();
                 }
             }
+            Err(error) if self.request.shortens_lease(index, &error) => state.unsent.push(index),
             Err(error @ AcquireError::Rejected(_)) => {
                 state.rejected.push(index);
                 if state.rejected.len() == self.request.pool.parts.len() {
