@@ -317,3 +317,47 @@ fn backoff_from_a_slow_server_hides_no_permit() {
         assert!(result.is_ok(), "slow for {slow_for} ms: {result:?}");
     }
 }
+
+/// The callers share one queue, whose requests were made for the first of them. Some limits need an extension.
+#[test]
+fn each_waiter_has_its_own_max_hold() {
+    let world = world(3);
+    let (me, client) = process(&world, TTL);
+    let hold = |max_hold| {
+        let (permit, clock) = (client.semaphore(NAME, 2).max_hold(max_hold), world.clone());
+        world.spawn(me, async move {
+            let guard = permit.acquire().await.unwrap();
+            let granted = clock.elapsed();
+            (guard.lost().await, clock.elapsed() - granted, max_hold)
+        })
+    };
+    let limits = [1_500, 1_200, 1_600, 2_100, 1_100, 1_600, 30, 1_900, 5_000];
+    for task in limits.map(ms).map(hold) {
+        let (loss, held, max_hold) = finish(&world, &task, 20 * TTL);
+        assert_eq!(loss, Loss::MaxHold);
+        // The limit counts from the start of the round that granted the permit.
+        assert!(
+            held <= max_hold && held + ms(20) >= max_hold,
+            "{held:?} of {max_hold:?}"
+        );
+    }
+}
+
+/// A task that is stuck before it has seen its grant must not keep the permit for ever.
+#[test]
+fn max_hold_frees_the_permit_of_an_unpolled_waiter() {
+    let world = world(3);
+    let (here, there) = (process(&world, TTL), process(&world, TTL));
+    let guard = take(&world, &there, 1).unwrap();
+    let (permit, clock) = (here.1.semaphore(NAME, 1).max_hold(TTL), world.clone());
+    let _stuck = world.spawn(here.0, async move {
+        let _unpolled = select(Box::pin(permit.acquire()), Box::pin(clock.sleep(ms(100)))).await;
+        std::future::pending::<()>().await;
+    });
+    run(&world, ms(200));
+    drop(guard);
+    run(&world, TTL / 2);
+    assert_eq!(taken(&world, 1), 1);
+    run(&world, TTL);
+    assert_eq!(taken(&world, 1), 0);
+}

@@ -11,6 +11,9 @@
 //! Callers of one client with equal settings share the work that involves every lock, so each costs a constant amount of
 //! work and memory. Only a few of them at a time sweep the pool (try all of its locks), and the others reuse the result.
 //! Their [`Queue`] keeps one pending request for each lock, however many callers wait.
+//!
+//! No node sees `max_hold`, so callers also share that work if their values of it are merely similar. A grant from the
+//! queue then gets its caller's own value on delivery.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
@@ -24,12 +27,12 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use thin_vec::ThinVec;
 use tokio::sync::Semaphore;
 
-use super::call::{Call, Deadline, alarm, send_all};
+use super::call::{Call, Deadline, alarm, send_all, unfinished};
 use super::long::learn_session_limit;
 use crate::api::guard::Guard;
 use crate::api::overrides::Overrides;
-use crate::engine::{AcquireKind, Acquired, Demand, Handle};
-use crate::error::{AcquireError, ConfigError};
+use crate::engine::{AcquireKind, Acquired, Claim, Demand, Handle};
+use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;
 
 mod pool;
@@ -71,11 +74,29 @@ pub(super) async fn acquire(
         .find(&mut limit, &engine)
         .await
         .map_err(|error| limit.explain(pool.explain(error)))?;
-    search.request.pool.record_grant(index, &won.claim.hold);
-    Ok(Guard::new(
-        pool.parts[index].held(won.claim),
-        ThinVec::new(),
-    ))
+    let part = &pool.parts[index];
+    let claim = match part.overrides_or(overrides).max_hold {
+        Some(max_hold) => limit_hold(won.claim, max_hold).await,
+        None => Some(won.claim),
+    };
+    let claim = match claim {
+        Some(claim) => claim,
+        None if part.core.is_closed() => return Err(AcquireError::Closed),
+        None => return Err(unfinished(&part.resource, Headline::TooSlow)),
+    };
+    search.request.pool.record_grant(index, &claim.hold);
+    Ok(Guard::new(part.held(claim), ThinVec::new()))
+}
+
+/// Gives `claim` this `max_hold`, if it was requested with another caller's. That takes no round trip. Returns `None` if
+/// the lock is lost first.
+async fn limit_hold(claim: Claim, max_hold: Duration) -> Option<Claim> {
+    if claim.hold.spec().terms.max_hold == Some(max_hold) {
+        return Some(claim);
+    }
+    let (mut spec, token) = (claim.hold.spec().clone(), claim.token);
+    Arc::make_mut(&mut spec.terms).max_hold = Some(max_hold);
+    claim.join(spec, token).await.ok()
 }
 
 /// A pool, and the settings with which its locks are requested.
@@ -134,9 +155,27 @@ impl Request {
     }
 }
 
-/// The state shared by the callers of one client that want a lock from the same pool, with the same settings.
+/// What the settings of callers must have in common for them to share a search.
+///
+/// The values of `max_hold` may differ by less than a factor of two. Until a caller is polled, its grant has the value of
+/// the caller that began the queue. That value must neither end the grant at once, nor let a stuck caller keep it for long.
+fn search_key(overrides: &Overrides) -> (Overrides, Option<u32>) {
+    let mut others = *overrides;
+    let max_hold = others.max_hold.take();
+    let magnitude = max_hold.and_then(|max_hold| max_hold.as_nanos().checked_ilog2());
+    (others, magnitude)
+}
+
+/// One caller's search for a lock.
 struct Search {
     request: Request,
+    shared: Arc<SharedSearch>,
+}
+
+/// The state shared by the callers of one client that want a lock from the same pool, with the same [`search_key`].
+struct SharedSearch {
+    pool: Arc<Pool>,
+    key: (Overrides, Option<u32>),
     sweep_slots: Semaphore,
     /// How many sweeps (passes over all locks of the pool) have begun.
     sweeps: AtomicU64,
@@ -148,25 +187,28 @@ struct Search {
 }
 
 impl Search {
-    fn of(pool: &Arc<Pool>, overrides: &Overrides, engine: &Handle) -> Arc<Self> {
-        let new = || Search {
-            request: Request {
-                pool: Arc::clone(pool),
-                overrides: *overrides,
-            },
+    fn of(pool: &Arc<Pool>, overrides: &Overrides, engine: &Handle) -> Self {
+        let key = search_key(overrides);
+        let new = || SharedSearch {
+            pool: Arc::clone(pool),
+            key,
             sweep_slots: Semaphore::new(MAX_SWEEPS),
             sweeps: AtomicU64::new(0),
             failed_sweep: Mutex::default(),
             queue: Mutex::default(),
         };
         let mut hasher = DefaultHasher::new();
-        (pool.id, overrides).hash(&mut hasher);
-        let shared = engine.shared(&hasher.finish().to_be_bytes(), new);
+        (pool.id, key).hash(&mut hasher);
+        let mut shared = engine.shared(&hasher.finish().to_be_bytes(), new);
         // The hash may collide, so use the shared search only if its locks and settings really match.
-        match shared.request.overrides == *overrides && shared.request.pool.has_same_locks(pool) {
-            true => shared,
-            false => Arc::new(new()),
+        if shared.key != key || !shared.pool.has_same_locks(pool) {
+            shared = Arc::new(new());
         }
+        let request = Request {
+            pool: Arc::clone(&shared.pool),
+            overrides: *overrides,
+        };
+        Search { request, shared }
     }
 
     async fn find(&self, limit: &mut Deadline, engine: &Handle) -> Outcome {
@@ -202,7 +244,7 @@ impl Search {
 
     /// Tries the lock that is most likely free, and then all other locks in batches.
     async fn try_all(&self, limit: &Deadline) -> Outcome {
-        let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
+        let earlier_sweeps = self.shared.sweeps.load(Ordering::SeqCst);
         let (is_try, first) = (limit.has_passed(), self.request.pool.best_guess());
         let mut refusal = Refusal::default();
         match self.request.try_any(&[first], limit.once(), limit).await {
@@ -210,19 +252,19 @@ impl Search {
             Err(error) => refusal.add(error)?,
             granted => return granted,
         }
-        let _slot = self.sweep_slots.acquire().await;
-        let queue = lock(&self.queue).upgrade();
+        let _slot = self.shared.sweep_slots.acquire().await;
+        let queue = lock(&self.shared.queue).upgrade();
         if queue.is_some_and(|queue| queue.covers_the_pool(limit.now())) && refusal.is_retryable() {
             // Other callers of this client are queued and will get any lock that is free, so a sweep would be useless.
             return Err(refusal.into_error());
         }
         // Another caller's sweep that began after this call has already tried every lock, so reuse its error.
-        if let Some((number, error)) = &*lock(&self.failed_sweep)
+        if let Some((number, error)) = &*lock(&self.shared.failed_sweep)
             && *number >= earlier_sweeps
         {
             return Err(error.clone());
         }
-        let number = self.sweeps.fetch_add(1, Ordering::SeqCst);
+        let number = self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
         let mut swept = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
         // A single try sweeps a second time. Concurrent callers may have been granted several locks each, and have since
         // released all but one.
@@ -249,7 +291,7 @@ impl Search {
         // Share the error only if it is also valid for a single try. A caller that can still wait skips the locks
         // that other clients are queued for, whereas a single try must request them.
         if is_try || !error.is_retryable() {
-            *lock(&self.failed_sweep) = Some((number, error.clone()));
+            *lock(&self.shared.failed_sweep) = Some((number, error.clone()));
         }
         Err(error)
     }
@@ -325,12 +367,12 @@ impl Search {
     }
 
     fn has_waiters(&self) -> bool {
-        let queue = lock(&self.queue).upgrade();
+        let queue = lock(&self.shared.queue).upgrade();
         queue.is_some_and(|queue| queue.has_waiters())
     }
 
     fn queue(&self, engine: &Handle) -> Arc<Queue> {
-        let mut slot = lock(&self.queue);
+        let mut slot = lock(&self.shared.queue);
         slot.upgrade().unwrap_or_else(|| {
             let queue = Arc::new(Queue::new(self.request.clone(), engine.clone()));
             *slot = Arc::downgrade(&queue);

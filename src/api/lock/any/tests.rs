@@ -88,3 +88,14 @@ fn callers_with_their_own_waits_share_one_queue() {
     assert_eq!(crowd.served.len(), TASKS);
     assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
 }
+
+#[test]
+fn callers_with_their_own_max_hold_share_one_queue() {
+    let mut max_hold = WORK * 50;
+    let crowd = crowd(|lock| {
+        max_hold += Duration::from_millis(1);
+        lock.max_hold(max_hold)
+    });
+    assert_eq!(crowd.served.len(), TASKS);
+    assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
+}
