@@ -65,13 +65,9 @@ impl Lock {
     /// # }
     /// ```
     pub fn any(locks: impl IntoIterator<Item = Lock>) -> Lock {
-        Lock::pool(locks, false)
-    }
-
-    fn pool(locks: impl IntoIterator<Item = Lock>, is_semaphore: bool) -> Lock {
         Lock::of(match parts(locks) {
             Ok((parts, _)) if parts.iter().any(is_shared) => Target::Invalid(shared_choice()),
-            Ok((parts, id)) => Target::Any(Pool::new(parts, id, is_semaphore).into()),
+            Ok((parts, id)) => Target::Any(Pool::new(parts, id, false).into()),
             Err(error) => Target::Invalid(error),
         })
     }
@@ -91,7 +87,17 @@ impl Lock {
         }
         let permit = |number| [name, format!("/{number}").as_bytes()].concat();
         let locks = (0..permits).map(|number| Lock::new(Arc::clone(core), &permit(number)));
-        Lock::pool(locks, true)
+        let pool = match parts(locks) {
+            Ok((parts, id)) => Pool::new(parts, id, true),
+            Err(error) => return Lock::of(Target::Invalid(error)),
+        };
+        // A service may call this for each request, so equal semaphores keep one copy of their permits' records. No lock's
+        // key begins with a closing brace.
+        let key = [b"}", &permits.to_be_bytes()[..], name].concat();
+        Lock::of(Target::Any(match core.running() {
+            Some(engine) => engine.shared(&key, || pool),
+            None => Arc::new(pool),
+        }))
     }
 }
 

@@ -99,3 +99,16 @@ fn callers_with_their_own_max_hold_share_one_queue() {
     assert_eq!(crowd.served.len(), TASKS);
     assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
 }
+
+/// A service that calls `Client::semaphore` for each request would otherwise keep a record of every permit for each.
+#[test]
+fn equal_semaphores_share_their_records() {
+    let world = World::new(1, 1, false);
+    let (_, client) = world.client(world.cluster().config()).unwrap();
+    let records = |lock: &Lock| lock.parts().as_ptr();
+    client.core().engine().unwrap();
+    let first = client.semaphore("jobs", 3);
+    assert_eq!(records(&first), records(&client.semaphore("jobs", 3)));
+    assert_eq!(client.semaphore("jobs", 4).parts().len(), 4);
+    assert_eq!(client.semaphore("mail", 3).resource(), b"mail/0");
+}
