@@ -205,6 +205,47 @@ async fn job_under_a_guard_of_two_stores_runs_once() {
 }
 
 #[tokio::test]
+async fn tick_that_begin_skips_keeps_no_minimum() {
+    let lock = Client::in_memory(3).lock("report");
+    let (job, kept) = (lock.once_per(HOUR), lock.clone().at_least(HOUR / 100));
+    job.run(async |_held| anyhow::Ok(()))
+        .await
+        .unwrap()
+        .unwrap();
+    for is_dropped in [true, false] {
+        let guard = kept.try_acquire().await.unwrap();
+        assert!(lock.once_per(HOUR).begin(&guard).await.unwrap().is_none());
+        if !is_dropped {
+            guard.release().await.unwrap();
+        }
+    }
+    drop(lock.try_acquire().await.unwrap());
+}
+
+/// One guard may serve several jobs, of which some skip their ticks and some fail to begin.
+#[tokio::test]
+async fn guard_keeps_its_minimum_if_any_tick_is_due() {
+    for order in [["done", "due"], ["due", "done"]] {
+        let client = Client::in_memory(3);
+        let job = |name| client.lock(name).once_per(HOUR);
+        job("done")
+            .run(async |_held| anyhow::Ok(()))
+            .await
+            .unwrap()
+            .unwrap();
+        let guard = client.lock_all(order).at_least(HOUR / 100).await.unwrap();
+        job("another").begin(&guard).await.unwrap_err();
+        assert!(!guard.minimum_left().is_zero());
+        for name in order {
+            let run = job(name).begin(&guard).await.unwrap();
+            assert_eq!(run.is_some(), name == "due");
+        }
+        guard.release().await.unwrap();
+        assert!(client.lock("due").try_acquire().await.is_err());
+    }
+}
+
+#[tokio::test]
 async fn wait_until_free_reports_its_limit() {
     let wait = Duration::from_millis(20);
     let lock = Client::in_memory(3).lock("job");

@@ -414,6 +414,9 @@ impl Job {
     /// Like [`Job::start`], for callers that have acquired the lock themselves. Returns `None`
     /// if the tick is done. Otherwise do the work, and call [`JobRun::finish`] if it succeeds.
     ///
+    /// A guard under which every tick was skipped does not keep its [minimum](Lock::at_least). To keep the lock for other
+    /// work, call [`Guard::keep_at_least`] afterwards.
+    ///
     /// # Errors
     /// As for [`Job::run`]. A guard of another lock is [`AcquireError::Invalid`].
     ///
@@ -442,7 +445,11 @@ impl Job {
         guard: &'g Guard,
     ) -> impl Future<Output = Result<Option<JobRun>, JobError>> + use<'g> {
         let job = self.duplicate();
-        async move { Ok(job.decide(guard).await?.ok()) }
+        async move {
+            let run = job.decide(guard).await?.ok();
+            guard.on_tick_decided(run.is_some());
+            Ok(run)
+        }
     }
 
     async fn decide(&self, guard: &Guard) -> Result<Result<JobRun, Skip>, JobError> {
