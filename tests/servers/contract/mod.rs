@@ -19,6 +19,7 @@ pub mod queues;
 mod round_trips;
 mod sets;
 pub mod tickets;
+mod traffic;
 
 use fixture::Fixture;
 
@@ -94,6 +95,8 @@ suite! {
         fill_once_and_wait_until_free_work_across_clients;
     bursts:
         bursts_of_records_fail_no_call;
+    traffic:
+        busy_traffic_keeps_the_promises;
     outages:
         hung_store_is_reported_in_time
         fail_open_work_goes_on_without_the_store
