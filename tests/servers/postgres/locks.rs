@@ -304,32 +304,32 @@ fn primary_key_is_not_a_generated_column() {
     assert_eq!(server.psql(generated), "0");
 }
 
-/// The lease is shortened after a grant has read its old expiry, and before that waiter has asked to be notified. A
-/// trigger makes each grant slow, so that the write falls into each of the waiter's first rounds in turn.
+/// A release wakes the waiter, but another client has taken the lock, and shortens it between the waiter's refusal and
+/// its request for a notification. SQL stands in for that handover, and a trigger makes the refusal slow.
 #[test]
 fn minimum_that_ends_during_a_refusal_is_noticed() {
-    const STALL: Duration = Duration::from_millis(500);
     let server = Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
-    server.psql(
-        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END $$;
-         CREATE TRIGGER stall BEFORE INSERT ON quorumlock_lease FOR EACH STATEMENT EXECUTE FUNCTION stall()",
-    );
     let client = || open(patient([server.url("postgres")], 60 * TTL).queue(false));
-    block_on(futures::future::join_all((0..4).map(async |round| {
-        let (name, delay) = (&format!("job {round}"), STALL * round + STALL / 2);
-        let (here, there) = (client(), client());
-        there.status(name).await.expect("a name");
-        let guard = take(&here, name).await;
-        let waiter = tokio::spawn(there.lock(name).wait(PLENTY).acquire());
-        tokio::time::sleep(delay).await;
-        guard.keep_at_least(2 * STALL).await.expect("it is held");
+    let (here, there) = (client(), client());
+    block_on(async {
+        let guard = take(&here, "job").await;
+        let waiter = tokio::spawn(there.lock("job").wait(PLENTY).acquire());
+        soon(async || server.psql("SELECT bool_or(wanted) FROM quorumlock_lease") == "t").await;
+        tokio::time::sleep(TTL / 2).await;
+        server.psql(
+            "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(1); RETURN NULL; END $$;
+             CREATE TRIGGER stall BEFORE INSERT ON quorumlock_lease FOR EACH STATEMENT EXECUTE FUNCTION stall();
+             UPDATE quorumlock_lease SET wanted = false;
+             SELECT pg_notify('quorumlock', encode(name, 'hex')) FROM quorumlock_lease",
+        );
+        tokio::time::sleep(TTL / 4).await;
+        guard.keep_at_least(2 * TTL).await.expect("it is held");
         guard.release().await.expect("in time");
         let released = Instant::now();
         let _guard = waiter.await.expect("no panic").expect("it comes free");
-        let waited = released.elapsed();
-        assert!(waited < PLENTY / 2, "{waited:?} after round {round}");
-    })));
+        assert!(released.elapsed() < PLENTY / 2, "{:?}", released.elapsed());
+    });
 }
 
 /// The server commits notifications one at a time, so a lock that nobody waits for must not send any.
