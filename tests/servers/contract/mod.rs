@@ -19,6 +19,7 @@ pub mod queues;
 mod round_trips;
 mod sets;
 pub mod tickets;
+mod traffic;
 
 use fixture::Fixture;
 
@@ -75,7 +76,8 @@ suite! {
         forced_release_is_noticed_by_the_holder
         close_releases_all_locks
         status_and_list_show_the_holders
-        lock_left_to_expire_stays_held_for_the_given_time;
+        lock_left_to_expire_stays_held_for_the_given_time
+        end_of_a_minimum_wakes_the_waiter;
     tickets:
         ticket_is_renewed_and_released
         release_wins_beside_renewals;
@@ -93,6 +95,8 @@ suite! {
         fill_once_and_wait_until_free_work_across_clients;
     bursts:
         bursts_of_records_fail_no_call;
+    traffic:
+        busy_traffic_keeps_the_promises;
     outages:
         hung_store_is_reported_in_time
         fail_open_work_goes_on_without_the_store

@@ -1,6 +1,6 @@
 //! Lock behaviour that is specific to PostgreSQL.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumlock::{
     AcquireError, Client, Config, FaultKind, FencingToken, Finding, Lock, Node, RestartGuard,
@@ -302,4 +302,49 @@ fn primary_key_is_not_a_generated_column() {
     let generated = "SELECT count(*) FROM pg_attribute WHERE attgenerated <> ''
                      AND attrelid = 'quorumlock_lease'::regclass";
     assert_eq!(server.psql(generated), "0");
+}
+
+/// A release wakes the waiter, but another client has taken the lock, and shortens it between the waiter's refusal and
+/// its request for a notification. SQL stands in for that handover, and a trigger makes the refusal slow.
+#[test]
+fn minimum_that_ends_during_a_refusal_is_noticed() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let client = || open(patient([server.url("postgres")], 60 * TTL).queue(false));
+    let (here, there) = (client(), client());
+    block_on(async {
+        let guard = take(&here, "job").await;
+        let waiter = tokio::spawn(there.lock("job").wait(PLENTY).acquire());
+        soon(async || server.psql("SELECT bool_or(wanted) FROM quorumlock_lease") == "t").await;
+        tokio::time::sleep(TTL / 2).await;
+        server.psql(
+            "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(1); RETURN NULL; END $$;
+             CREATE TRIGGER stall BEFORE INSERT ON quorumlock_lease FOR EACH STATEMENT EXECUTE FUNCTION stall();
+             UPDATE quorumlock_lease SET wanted = false;
+             SELECT pg_notify('quorumlock', encode(name, 'hex')) FROM quorumlock_lease",
+        );
+        tokio::time::sleep(TTL / 4).await;
+        guard.keep_at_least(2 * TTL).await.expect("it is held");
+        guard.release().await.expect("in time");
+        let released = Instant::now();
+        let _guard = waiter.await.expect("no panic").expect("it comes free");
+        assert!(released.elapsed() < PLENTY / 2, "{:?}", released.elapsed());
+    });
+}
+
+/// The server commits notifications one at a time, so a lock that nobody waits for must not send any.
+#[test]
+fn end_of_a_minimum_without_waiters_sends_no_notification() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql("ALTER DATABASE postgres SET log_statement = 'all'");
+    let client = open(patient([server.url("postgres")], 10 * TTL).queue(false));
+    block_on(async {
+        let guard = client.lock("job").at_least(5 * TTL).await;
+        guard.expect("it is free").release().await.expect("in time");
+        client.close().await.expect("nothing to release");
+    });
+    let log = server.log();
+    assert!(log.contains("labelled AS"), "{log}");
+    assert!(!log.contains("pg_notify"), "{log}");
 }
