@@ -225,7 +225,7 @@ mod store;
 #[cfg(feature = "test-util")]
 pub mod testing;
 
-// Published versions export these types from the crate root, so the paths must keep working. They are hidden so that
+// Released versions export these types from the crate root, so the paths must keep working. They are hidden so that
 // the documentation shows each type once, in `admin`.
 #[doc(hidden)]
 pub use admin::{
@@ -256,7 +256,7 @@ pub use quorum::{FencingToken, Jitter, RestartGuard};
 #[cfg(feature = "postgres")]
 pub use store::postgres::POSTGRES_TABLE;
 
-// Kept for compatibility: the first published version re-exported these crates.
+// Kept for compatibility: the first released version re-exported these crates.
 #[doc(hidden)]
 pub use redis;
 #[cfg(feature = "postgres")]

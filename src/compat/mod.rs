@@ -1,4 +1,4 @@
-//! Deprecated forwarding items that keep programs written for the first published version compiling.
+//! Deprecated forwarding items that keep programs written for the first released version compiling.
 //!
 //! Nothing else in the crate uses them, and they are hidden from the documentation. `CHANGELOG.md` lists
 //! the APIs that could not be kept.

@@ -314,7 +314,8 @@ pub(crate) enum Event {
     /// Requests have had no answer for longer than the node timeout: new grants are refused at once,
     /// until [`Event::Responsive`], [`Event::Disconnected`] or [`Event::Down`].
     Silent,
-    /// Whether callers still wait for the node, although a holder's shorter timeout has found it silent.
+    /// The node has become late (`true`), or is no longer late (`false`). A late node has missed the extension timeout,
+    /// but not yet the longer node timeout. Extensions count it as silent, while callers still wait for it.
     Late(bool),
     /// The time that a store took for a batch with a caller's or a holder's request, in any number of round trips.
     BatchTook(Duration),

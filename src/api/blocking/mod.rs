@@ -53,7 +53,7 @@ mod guard;
 mod jobs;
 mod wait;
 
-// Kept for compatibility: the first published version had a separate `blocking::Held` type.
+// Kept for compatibility: the first released version had a separate `blocking::Held` type.
 #[doc(hidden)]
 pub use crate::Held;
 pub use client::Client;

@@ -247,10 +247,13 @@ impl Guard {
     /// leave more time, call [`Guard::extend_to`] first. If that leaves more than `max_ttl`, it becomes the TTL of the
     /// next guard.
     ///
+    /// Of the lock's options, a ticket carries only the TTL. Releasing the ticket frees the lock at once, despite
+    /// [`Lock::at_least`](crate::Lock::at_least). The next guard takes `auto_extend` from the settings of its own client.
+    ///
     /// # Errors
     /// [`DetachError::Lost`] if the lock is already lost. [`DetachError::Invalid`] if the guard
     /// holds several locks, because a ticket covers only one, or if its TTL needs
-    /// [`Lock::long_leases`](crate::Lock::long_leases); the locks are then released.
+    /// [`Lock::long_leases`](crate::Lock::long_leases); the locks are then released as by a drop of the guard.
     ///
     /// # Cancel safety
     /// If the future is dropped before it returns the ticket, the lock is released. A lease that was attached stays

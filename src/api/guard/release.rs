@@ -37,7 +37,8 @@ impl Guard {
     ///
     /// # Examples
     ///
-    /// Only a loss casts doubt on the work. A `?` on the result would also fail finished work if an outage has just begun.
+    /// Treat only [`ReleaseError::Lost`] as a failure of the work. If you pass every error on with `?`, an outage during
+    /// the release fails work that was finished under the lock.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -43,6 +43,9 @@ impl Lock {
     /// after the fill, so the waiting callers of other clients get the value only when that time or their wait ends.
     /// To fill the cache during an outage too, use [`FailOpen::fill_once`](crate::FailOpen::fill_once).
     ///
+    /// Only `wait` limits how long the call tries. It ignores [`Lock::retry_attempts`], and [`Lock::wait_for_votes`]
+    /// gives it more time only if `wait` is zero.
+    ///
     /// The call ends in `await??`: the first `?` is for the lock, the second for the closures.
     ///
     /// # Errors

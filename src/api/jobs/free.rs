@@ -68,7 +68,8 @@ impl Lock {
     }
 }
 
-/// Waits for `limit`, or for `first_limit` while the first read has no result.
+/// Waits until the lock is free, for at most `limit`. The first read of the lock may take up to `first_limit`, even if
+/// that is longer.
 pub(super) async fn wait_until_free(
     resource: &Resource,
     limit: Duration,

@@ -1,6 +1,6 @@
 //! Stores the fencing token of a detached lease on the nodes, so that a ticket with an altered token is refused.
 //!
-//! The token is plain text in the ticket. A checksum cannot be added, because published versions of the client would
+//! The token is plain text in the ticket. A checksum cannot be added, because released versions of the client would
 //! refuse the longer format. The nodes do not otherwise know a holder's exact token: a fencing register is shared by
 //! many locks, and stores only the end of each block of 128 tokens (P9). So `detach` stores the token in a record
 //! beside the lock, and `attach` compares the ticket with that record. The engine deletes it with the lease.

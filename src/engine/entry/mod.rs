@@ -36,7 +36,8 @@ pub(crate) struct LockEntry {
     /// Whether this is one reader's entry instead of the main one.
     pub(super) is_reader: bool,
     pub(super) state: State,
-    /// The callers in order of arrival. Rounds are only ever made for the first one.
+    /// The callers in order of arrival. Rounds are made for the first one. While that caller pauses between two
+    /// attempts, a later one can get a round too, and moves to the front if it is granted (`pass_pausing_caller`).
     pub(super) queue: WaitQueue,
     /// Callers whose deadline passed during a round. They are answered when it ends.
     pub(super) overdue: ThinVec<WaiterId>,

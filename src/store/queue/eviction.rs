@@ -22,7 +22,8 @@ pub(in crate::store) enum Eviction {
     AllAhead,
 }
 
-/// Times a free lock, on the clock of a client that waits behind others.
+/// Measures how long the clients ahead of a waiter leave the lock free, and decides when the waiter removes their
+/// entries. It uses only the waiter's own clock.
 #[derive(Default)]
 pub(in crate::store) struct EvictionTimer {
     turn: Option<Turn>,
