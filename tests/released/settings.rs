@@ -64,17 +64,14 @@ fn extension_interval_accepted_by_an_earlier_release_is_still_valid() {
     }
 }
 
+/// A release has a sample only if its file's keys or values differ from those of the release before it.
 #[test]
 fn released_example_files_load_without_warnings() {
     for file in [
         include_str!("samples/config_v0_1_0.toml"),
         include_str!("samples/config_v0_1_1.toml"),
-        include_str!("samples/config_v0_1_2.toml"),
-        include_str!("samples/config_v0_1_3.toml"),
         include_str!("samples/config_v0_1_4.toml"),
-        // Version 0.1.6 has the same file.
         include_str!("samples/config_v0_1_5.toml"),
-        include_str!("samples/config_v0_1_7.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
