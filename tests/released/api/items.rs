@@ -71,3 +71,8 @@ mod v0_1_9 {
 mod v0_1_10 {
     include!("v0_1_10.rs");
 }
+
+/// What this release added.
+mod v0_1_12 {
+    include!("v0_1_12.rs");
+}
