@@ -16,6 +16,7 @@ mod postgres;
 mod process;
 mod redis;
 mod refusals;
+mod relay;
 mod soak;
 #[cfg(all(
     feature = "tls",

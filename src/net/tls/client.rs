@@ -200,15 +200,29 @@ impl Handshake<'_> {
 /// install a provider, since the application's later attempt to install its own would then fail.
 fn provider() -> Result<Arc<CryptoProvider>, Fault> {
     let provider = CryptoProvider::get_default().cloned();
-    // rustls deprecates *ring* because it has no post-quantum key exchange. It remains the fallback, since
-    // enabling aws-lc-rs here would make rustls panic in applications that rely on *ring* being the only one.
-    #[allow(deprecated)]
     #[cfg(feature = "tls")]
-    let provider =
-        provider.or_else(|| Some(tokio_rustls::rustls::crypto::ring::default_provider().into()));
+    let provider = provider.or_else(|| Some(ring_provider().into()));
     let detail = "rustls has no provider: call CryptoProvider::install_default at the start of the program, \
                   or enable quorumlock's feature `tls`";
     provider.ok_or_else(|| fault(detail))
+}
+
+/// *ring*, with the cheapest key exchange first. Servers usually accept the client's first group, which is P-384 in
+/// rustls 0.23.49. A resumed handshake then costs Redis five times the CPU that it does with X25519.
+#[cfg(feature = "tls")]
+fn ring_provider() -> CryptoProvider {
+    use tokio_rustls::rustls::NamedGroup;
+
+    // rustls deprecates *ring* because it has no post-quantum key exchange. It remains the fallback, since
+    // enabling aws-lc-rs here would make rustls panic in applications that rely on *ring* being the only one.
+    #[allow(deprecated)]
+    let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    provider.kx_groups.sort_by_key(|group| match group.name() {
+        NamedGroup::X25519 => 0,
+        NamedGroup::secp256r1 => 1,
+        _ => 2,
+    });
+    provider
 }
 
 /// Loads a client certificate and its key. rustls's own constructor is avoided because it refuses X.509 version 1

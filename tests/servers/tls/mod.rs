@@ -3,6 +3,7 @@
 
 mod cases;
 mod der;
+mod groups;
 mod pki;
 mod psql;
 mod quiet;

@@ -94,6 +94,7 @@ fn certificate(name: &str) -> CertificateDer<'static> {
 
 fn config(name: &str, clients: Option<&str>) -> ServerConfig {
     let key = PrivateKeyDer::from_pem_file(file(&format!("{name}.key"))).expect("its key");
+    #[allow(deprecated)]
     let provider = Arc::new(crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
