@@ -120,8 +120,8 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         LogEvent::Connection { node, notice } => write_notice(notice, &names[node]),
         LogEvent::NoInfo { node } => warn!(
             node = %names[node],
-            "INFO is not allowed here: the marker alone tells how old the node's data is, and one \
-             server under two addresses cannot be told from two"
+            "INFO is not allowed here, or has no run_id: the marker alone tells how old the node's data is, \
+             and one server under two addresses cannot be told from two"
         ),
         LogEvent::Disagreement(difference) => {
             warn!(%difference, "another client's settings endanger exclusion");

@@ -95,6 +95,30 @@ async fn check_reports_the_effect_of_each_missing_command() {
     }
 }
 
+/// Some servers with Redis's protocol answer `INFO`, but give no `run_id`, so that their restarts go unnoticed.
+#[tokio::test]
+async fn check_reports_a_server_without_run_id() {
+    let nodes = Cluster::start(3);
+    let hide = |reply: &mut [u8]| {
+        for at in 0..reply.len() {
+            if reply[at..].starts_with(b"run_id:") {
+                reply[at] = b'x';
+            }
+        }
+    };
+    let relayed = format!("127.0.0.1:{}", crate::relay::start(nodes[0].port(), hide));
+    let mut urls = nodes.urls();
+    urls[0] = format!("redis://{relayed}");
+    let findings = use_every_script(urls).await;
+    let note = format!("INFO has no run_id on {relayed}: a restart");
+    assert!(findings.contains(&note), "{findings}");
+    assert!(!findings.contains("INFO is not allowed"), "{findings}");
+    // The remedy is a server that gives its id, without such a proxy.
+    let direct = Cluster::start(3);
+    let findings = use_every_script(direct.urls()).await;
+    assert!(!findings.contains("run_id"), "{findings}");
+}
+
 /// Asserts that an acquire is rejected, instead of retrying for its 30-second wait, and returns the error's text.
 async fn rejection(client: &Client) -> String {
     let error = client.lock("job").acquire().await.unwrap_err();

@@ -50,7 +50,7 @@ pub(super) fn judge(
         case.server(node);
         case.memory(node);
     }
-    case.without_info();
+    case.without_run_id();
     let found = case.findings.len();
     case.clocks_apart();
     case.node_timeout();
@@ -345,19 +345,37 @@ impl Case<'_> {
         }
     }
 
-    /// Reports all nodes that did not identify their product, in a single note.
-    fn without_info(&mut self) {
-        let silent = |node: &&NodeReport| node.round_trips > 0 && node.product.is_none();
-        let names = self.nodes.iter().filter(silent).map(|node| &*node.name);
-        let names: Vec<_> = names.collect();
-        if let Some(first) = self.nodes.iter().find(silent) {
+    /// Reports the Redis nodes that gave no `run_id`, by which clients tell one server process from another. There is one
+    /// note for the nodes that forbid `INFO`, and one for those whose `INFO` lacks that line, such as Dragonfly.
+    fn without_run_id(&mut self) {
+        if self.settings.is_store() {
+            return;
+        }
+        let lacks_id = |node: &&NodeReport| node.round_trips > 0 && node.run_id.is_none();
+        let (answered, refused): (Vec<_>, Vec<_>) = self
+            .nodes
+            .iter()
+            .filter(lacks_id)
+            .partition(|node| node.product.is_some());
+        let note = |cause: &str, nodes: &[&NodeReport], remedy: String| {
+            let names: Vec<_> = nodes.iter().map(|node| &*node.name).collect();
             let measured = format!(
-                "INFO is not allowed on {}: a restart without the last writes, data copied from another \
+                "{cause} on {}: a restart without the last writes, data copied from another \
                  server, and one server under two addresses are not noticed",
                 names.join(", ")
             );
+            Finding::note(measured, remedy)
+        };
+        if let Some(first) = refused.first() {
             let remedy = on_replicas_too("ACL SETUSER its-user +info", first);
-            self.findings.push(Finding::note(measured, remedy));
+            self.findings
+                .push(note("INFO is not allowed", &refused, remedy));
+        }
+        if !answered.is_empty() {
+            let remedy =
+                "use Redis or Valkey servers, without a proxy that changes INFO".to_owned();
+            self.findings
+                .push(note("INFO has no run_id", &answered, remedy));
         }
     }
 

@@ -130,6 +130,12 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
             ),
             "allow +info, so that clients also notice a node that comes back with old data".to_owned(),
         ),
+        _ if nodes.iter().all(|node| node.run_id.is_none()) => (
+            format!(
+                "without a run_id, a restarted node counts again at once, and waits for {delay} only if it comes back empty"
+            ),
+            "keep a node that may come back with old data down for that long".to_owned(),
+        ),
         (RestartGuard::TrustAof, true) => (
             format!(
                 "a restarted node counts again at once, or after {delay} if it comes back empty"
@@ -186,6 +192,7 @@ mod tests {
     #[test]
     fn restart_advice_names_the_check_and_the_nodes_that_it_needs() {
         let node = NodeReport {
+            run_id: Some("a".into()),
             uptime: Some(Duration::ZERO),
             ..NodeReport::default()
         };

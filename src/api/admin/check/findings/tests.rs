@@ -91,6 +91,10 @@ fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
         nodes.iter_mut().for_each(|node| node.report.uptime = None)
     });
     found(&blind, "only if it comes back empty");
+    let without_ids = judged(&config(3), 3, |nodes| {
+        nodes.iter_mut().for_each(|node| node.report.run_id = None)
+    });
+    found(&without_ids, "only if it comes back empty");
     let report = judged(&config(3), 3, |_| {});
     assert!(
         found(&report, "does not count for 62s")
