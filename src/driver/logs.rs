@@ -155,23 +155,16 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
     }
 }
 
-/// Two readings cannot tell a step from steady drift, so this names the setting for each. Like `check --drift`, it
-/// proposes no allowance that takes over half of a lease. Nor does it propose one if round trips, such as a stall of
-/// the node, may make up most of the measured gain.
-fn remedy_for_gain(gain: Gain, ttl: Duration) -> String {
-    let mut remedy = "correct the clocks, unless this machine was paused".to_owned();
-    if gain.at_least < gain.at_most / 2 {
-        return remedy + "; `quorumlock check --drift` measures them more precisely";
+/// Two readings cannot tell a step from steady drift, and all clients must change a drift setting together. So this
+/// proposes no value, and leaves that to `check --drift`. That command proposes no allowance of over half of a lease, so
+/// it is not named if the gain is larger than that both as a step and as a rate.
+fn remedy_for_gain(gain: Gain, ttl: Duration) -> &'static str {
+    if gain.at_least > ttl.max(gain.within) / 2 {
+        "correct the clocks, unless this machine was paused"
+    } else {
+        "correct the clocks, unless this machine was paused; or run `quorumlock check --drift` on this machine for \
+         the settings that cover a drift"
     }
-    if gain.at_most <= ttl / 2 {
-        let millis = gain.at_most.as_millis() + 1;
-        remedy += &format!("; drift.margin = \"{millis}ms\" would cover such a step");
-    }
-    if gain.at_most <= gain.within / 2 {
-        let factor = (gain.at_most.div_duration_f64(gain.within) * 100.0).ceil() / 100.0;
-        remedy += &format!("; drift.factor = {factor} would cover such a steady drift");
-    }
-    remedy
 }
 
 fn write_notice(notice: Notice, node: &str) {
@@ -199,39 +192,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remedy_names_only_usable_settings() {
-        let remedy = |millis, within| {
+    fn remedy_names_the_check_only_if_a_setting_can_help() {
+        let names_check = |millis, within| {
             let [at_most, within, ttl] = [millis, within, 10_000].map(Duration::from_millis);
-            remedy_for_gain(
-                Gain {
-                    at_most,
-                    at_least: at_most / 2,
-                    unexplained: at_most / 2,
-                    within,
-                },
-                ttl,
-            )
+            let gain = Gain {
+                at_most,
+                at_least: at_most,
+                unexplained: at_most,
+                within,
+            };
+            remedy_for_gain(gain, ttl).contains("check --drift")
         };
-        let small = remedy(45, 1_000);
-        assert!(
-            small.contains("margin = \"46ms\"") && small.contains("factor = 0.05 "),
-            "{small}"
-        );
-        assert!(!remedy(400, 100).contains("drift.factor"));
-        assert!(!remedy(3_600_000, 1_000).contains("drift."));
-    }
-
-    #[test]
-    fn remedy_proposes_no_setting_for_a_stall() {
-        let [at_most, at_least, unexplained, within, ttl] =
-            [3_200, 200, 120, 7_000, 10_000].map(Duration::from_millis);
-        let gain = Gain {
-            at_most,
-            at_least,
-            unexplained,
-            within,
-        };
-        assert!(!remedy_for_gain(gain, ttl).contains("drift."));
+        assert!(names_check(45, 1_000));
+        // A drift of 5 % adds up to more than a lease while a client is idle.
+        assert!(names_check(30_000, 600_000));
+        assert!(!names_check(3_600_000, 1_000));
     }
 
     #[test]
