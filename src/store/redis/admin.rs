@@ -5,7 +5,7 @@ use std::time::Duration;
 use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
 use super::encoding::digits;
-use super::errors::fault;
+use super::errors::{acl_pattern, fault};
 use super::identity::Info;
 use super::pipeline::Pipeline;
 use super::replicas::count_in_sync;
@@ -327,8 +327,8 @@ fn unread(fault: Fault) -> KeyState {
     }
 }
 
-/// Builds the `SCAN` pattern for keys that begin with the literal `start`, followed by the glob pattern `rest`.
-fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
+/// Builds the glob pattern for keys that begin with the literal `start`, followed by the glob pattern `rest`.
+pub(super) fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(start.len() + 2);
     for &byte in start {
         if b"*?[]\\".contains(&byte) {
@@ -404,7 +404,7 @@ impl NodeReport {
             FaultKind::Permission => {
                 let about_keys = error.details().is_some_and(|text| text.contains(" key"));
                 let rule = match about_keys {
-                    true => format!("~{}*", String::from_utf8_lossy(prefix)),
+                    true => format!("~{}", acl_pattern(prefix)),
                     false => format!("+{name}"),
                 };
                 if !self.missing_permissions.contains(&rule) {

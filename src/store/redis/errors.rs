@@ -3,6 +3,7 @@
 
 use redis::{ServerError, Value};
 
+use super::admin::pattern;
 use super::redaction::quote;
 use crate::proto::{Cause, Fault, FaultKind, Locator};
 
@@ -57,12 +58,17 @@ pub(super) fn with_patterns(fault: Fault, prefix: &[u8], plain_keys: bool) -> Fa
     if fault.known_cause() != Some(&Cause::AclDenied) {
         return fault;
     }
-    let prefix = String::from_utf8_lossy(prefix);
+    let pattern = acl_pattern(prefix);
     denied(&if plain_keys {
-        format!("~{prefix}*, and for each plain key ~NAME &NAME")
+        format!("~{pattern}, and for each plain key ~NAME &NAME")
     } else {
-        format!("~{prefix}* &{prefix}* (or set prefix to one that is allowed)")
+        format!("~{pattern} &{pattern} (or set prefix to one that is allowed)")
     })
+}
+
+/// The pattern with which an ACL allows all keys or channels that begin with `prefix`.
+pub(super) fn acl_pattern(prefix: &[u8]) -> String {
+    String::from_utf8_lossy(&pattern(prefix, b"*")).into_owned()
 }
 
 /// Converts an unexpected reply into a fault.
@@ -153,6 +159,11 @@ fn known_fault(error: &ServerError) -> Option<Fault> {
         let detail =
             "the server is too old: locks need Redis 6.2 or later, with lua-replicate-commands on";
         return Some(Fault::new(FaultKind::NotSetUp, detail));
+    }
+    // Since Valkey 9.1, a user can be limited to some databases. A new `db=` rule replaces the user's previous one.
+    if text.contains("No permissions to access database") {
+        let detail = "needed: the URL's database, by default 0, among those in the user's db= rule";
+        return Some(Fault::new(FaultKind::Permission, detail));
     }
     let (words, kind) = classify(error)?;
     let cause = match words {

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::Listed;
-use super::errors::with_patterns;
+use super::errors::{acl_pattern, with_patterns};
 use crate::proto::record::RecordWrite;
 use crate::proto::register::tag_of_slot;
 use crate::proto::reports::Topic;
@@ -169,6 +169,11 @@ impl Keyspace {
     pub(super) fn explain(&self, fault: Fault) -> Fault {
         let fault = with_patterns(fault, &self.logical_prefix, self.plain);
         self.listed.explain(fault)
+    }
+
+    /// The ACL pattern for the keys under the prefix, in all slots of a cluster.
+    pub(super) fn acl_pattern(&self) -> String {
+        acl_pattern(&self.logical_prefix)
     }
 
     /// Converts the key names in a reply to the engine's names.

@@ -14,7 +14,7 @@ use redis::Value;
 use super::errors::{code, fault};
 use super::pipeline::{Pipeline, Purpose};
 use crate::clock::Instant;
-use crate::proto::{Credentials, Fault, FaultKind};
+use crate::proto::{Cause, Credentials, Fault, FaultKind};
 
 /// A command of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,11 @@ impl Login {
         if !matches!(reply, Value::ServerError(_)) {
             return Ok(has_password && step != Step::Select);
         }
-        let refused = fault(reply);
+        let mut refused = fault(reply);
+        if step == Step::Select && refused.known_cause() == Some(&Cause::AclDenied) {
+            let detail = "needed: +select, because the URL names a database";
+            refused = Fault::new(FaultKind::Permission, detail);
+        }
         self.last_error = Some(refused.clone());
         match step {
             // The server is too old for `HELLO`, or forbids it. The next replies show whether it accepts other

@@ -198,11 +198,21 @@ fn not_a_member(reply: &Value) -> Fault {
     if says(reply, "cluster support disabled") || says(reply, "unknown command") {
         let detail = "it is not a member of a cluster; write redis:// or redis+sentinel://";
         Fault::new(FaultKind::NotSetUp, detail)
-    } else if why.kind() == FaultKind::Permission {
-        Fault::new(why.kind(), "needed: +cluster|slots +getrange ~PREFIX*")
     } else {
         why
     }
+}
+
+/// If a cluster member has denied a question, names the permissions that the questions about `keyspace` need.
+pub(super) fn with_member_permissions(why: Fault, keyspace: &Keyspace) -> Fault {
+    if why.known_cause() != Some(&Cause::AclDenied) {
+        return why;
+    }
+    let pattern = keyspace.acl_pattern();
+    Fault::new(
+        why.kind(),
+        format!("needed: +cluster|slots +getrange ~{pattern}"),
+    )
 }
 
 /// Validates an address that a sentinel or a cluster member has reported. A cluster member reports an empty host to

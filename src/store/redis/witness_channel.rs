@@ -144,11 +144,11 @@ impl WitnessChannel {
             Query::Primaries => self.read_answers(&replies),
             Query::OwnEntry(before) => self.read_own_entry(&before, &replies[0], &replies[1..]),
         };
-        for answer in &by_node {
+        for (answer, keyspace) in by_node.iter().zip(self.keyspaces.iter()) {
             if let Answer::Unknown(why) = answer
                 && why.is_permanent()
             {
-                return Err(why.clone());
+                return Err(witness::with_member_permissions(why.clone(), keyspace));
             }
         }
         if self.member.is_none() && by_node.contains(&Answer::Itself) {

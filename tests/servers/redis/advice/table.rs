@@ -76,6 +76,16 @@ troubles! {
             site.on_majority(&format!("ACL SETUSER default {}", quoted(message, "its-user ", &[])));
         },
     }
+    database_without_select on three_nodes {
+        cause: |site| {
+            site.urls.iter_mut().for_each(|url| *url += "/1");
+            site.on_majority("ACL SETUSER default -select")
+        },
+        signs: [Check(Critical, "+select"), Status("+select"), Error("needed: +select")],
+        follow: |site, message| {
+            site.on_majority(&format!("ACL SETUSER default {}", quoted(message, "needed: ", &[','])));
+        },
+    }
     full_memory on three_nodes {
         cause: |site| site.on_majority("CONFIG SET maxmemory 1"),
         signs: [Error("quorumlock check"), Check(Warning, "raise maxmemory")],

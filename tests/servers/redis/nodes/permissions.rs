@@ -73,3 +73,42 @@ async fn denied_key_pattern_names_the_prefix() {
         );
     }
 }
+
+/// An ACL's patterns are globs, in which a prefix's brackets would stand for one character.
+#[tokio::test]
+async fn advised_key_pattern_matches_a_prefix_with_brackets() {
+    let cluster = Cluster::start(1);
+    let allow = |rule: &str| {
+        let user = ["ACL", "SETUSER", "shop", "on", ">pw", "+@all", rule];
+        assert_eq!(cluster[0].probe().command(&user).error(), None, "{rule}");
+    };
+    allow("~shop:*");
+    let node = Node::url(cluster[0].url()).username("shop").password("pw");
+    let lock = || client(Config::default().node(node.clone()).prefix("app[1]:")).lock("job");
+    let error = lock().await.expect_err("another prefix").to_string();
+    allow(error.split(' ').find(|word| word.starts_with('~')).unwrap());
+    drop(lock().await.expect("the advised pattern"));
+}
+
+/// Valkey 9.1 can limit a user to some databases, and then also refuses database 0, which needs no `SELECT`.
+#[tokio::test]
+async fn denied_database_names_the_db_rule() {
+    let cluster = Cluster::start(1);
+    let allow = |rule: &str| {
+        let user = ["ACL", "SETUSER", "shop", "on", ">pw", "~*", "+@all", rule];
+        cluster[0].probe().command(&user).error().is_none()
+    };
+    for database in [0, 1] {
+        let url = format!("{}/{database}", cluster[0].url());
+        let node = Node::url(url).username("shop").password("pw");
+        let lock = || client(Config::default().node(node.clone())).lock("job");
+        allow("on");
+        // A server that has no such rules refuses this one, and lets every user into every database.
+        if allow("db=2") {
+            let error = lock().await.expect_err("another database").to_string();
+            assert!(error.contains("db=") && !error.contains("+eval"), "{error}");
+        }
+        allow(&format!("db=2,{database}"));
+        drop(lock().await.expect("an allowed database"));
+    }
+}
