@@ -23,7 +23,19 @@ const ONLY_URLS: &str = "give only the URLs, with commas between them";
 
 /// The remedy for a user name or password with a character that must be percent-encoded.
 pub(super) const ENCODING: &str = "in user names and passwords write @ as %40, / as %2F, ? as %3F, # as %23, % as %25 \
-                        and a space as %20, or give them apart from the URL";
+                        and a space as %20, or use password_env in a config file";
+
+/// The error for a login with an unencoded delimiter. Compose and Kubernetes cannot encode a password that they
+/// substitute into a variable, so a Redis URL is also offered the parameter that needs less encoding.
+pub(super) fn unencoded_login(is_redis: bool) -> ConfigError {
+    let problem = "the user name or password contains a character that must be encoded";
+    let parameter = if is_redis {
+        ", or move the password to the parameter ?pass=, which takes /, @ and ? as they are"
+    } else {
+        ""
+    };
+    ConfigError::new(problem, [ENCODING, parameter].concat())
+}
 
 /// Explains why `text` is not a URL of a supported store.
 pub(super) fn unrecognized(text: &str) -> ConfigError {
@@ -102,8 +114,7 @@ pub(super) fn explain(text: &str) -> Option<ConfigError> {
         let remedy = "for a socket write unix:///path?pass=PASSWORD";
         ("the URL has no host", remedy.to_owned())
     } else if login.contains(['/', '?', '#', ' ']) && !login.contains("pass=") {
-        let problem = "the user name or password contains a character that must be encoded";
-        (problem, ENCODING.to_owned())
+        return Some(unencoded_login(matches!(scheme, "redis" | "unix")));
     } else if scheme == "unix" {
         return None;
     } else if host.contains([',', ';']) {

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use super::address::NodeAddress;
+use super::address::{Location, NodeAddress};
 use super::duration::show;
 use super::password::Password;
 use super::settings::Settings;
@@ -13,6 +13,7 @@ use crate::error::{ConfigError, Origin};
 use crate::proto::key;
 use crate::quorum::nodes::MAX_NODES;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Wait};
+use crate::store::StoreKind;
 
 const MAX_PREFIX_LEN: usize = 1024;
 
@@ -95,7 +96,12 @@ impl Config {
             let mut others = addresses.iter();
             if let Some(twin) = others.position(|other| other.is_server_of(&address)) {
                 let problem = format!("is the same server as {NODES}[{twin}]");
-                return wrong(problem, "list independent servers only: each has one vote");
+                let remedy = if address.topology.is_some() {
+                    "list all sentinels of a service, or all members of a cluster, in one URL"
+                } else {
+                    "list independent servers only: each has one vote"
+                };
+                return wrong(problem, remedy);
             }
             if let Some(first) = addresses.first_mut()
                 && (first.is_store() || address.is_store())
@@ -104,8 +110,12 @@ impl Config {
                     continue;
                 }
                 let problem = "cannot be mixed with another store, since each decides by itself who holds a lock".into();
-                let remedy =
-                    "name one store only, and give its members the same scheme, path and TLS files";
+                let remedy = if is_postgres(first) && is_postgres(&address) {
+                    "name one store only; a primary and its standbys belong in one URL, as in \
+                     postgres://primary:5432,standby:5432/database"
+                } else {
+                    "name one store only, and give its members the same scheme, path and TLS files"
+                };
                 return wrong(problem, remedy);
             }
             if address.is_store() && self.hooks.connect.is_some() {
@@ -275,6 +285,10 @@ impl Values {
             .of(&blamed.name, &blamed.value, &blamed.origin)
             .given(others.map(|row| (&*row.name, &*row.value, &row.origin)))
     }
+}
+
+fn is_postgres(node: &NodeAddress) -> bool {
+    matches!(&node.location, Location::Store(store) if store.kind() == StoreKind::Postgres)
 }
 
 /// Checks the number of nodes.

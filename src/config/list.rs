@@ -26,6 +26,11 @@ const ONE_HOST_SCHEMES: [&str; 8] = [
     "zookeepers",
 ];
 
+/// Whether `scheme` is one of [`ONE_HOST_SCHEMES`], in any letter case.
+pub(super) fn has_one_host(scheme: &str) -> bool {
+    ONE_HOST_SCHEMES.contains(&&*scheme.to_ascii_lowercase())
+}
+
 /// The most entries that a list is split into. The limit is high enough to trigger the error about too many nodes, and
 /// bounds the memory used when each entry gets a copy of a long password.
 const MAX_ENTRIES: usize = 64;
@@ -177,7 +182,7 @@ fn host_list(text: &str) -> Option<Vec<(&str, &str)>> {
 /// the last host has a path, each URL gets that path too.
 fn one_url_per_host(url: &str) -> Option<Vec<String>> {
     let parts = UrlParts::split(url, LoginEnd::LastBeforeQuery)?;
-    if !ONE_HOST_SCHEMES.contains(&&*parts.scheme.to_ascii_lowercase()) {
+    if !has_one_host(parts.scheme) {
         return None;
     }
     // If a password has an unencoded `/` or `?`, its pieces could be mistaken for hosts and appear in messages.

@@ -5,21 +5,34 @@
 
 use super::advice;
 use super::keywords::{is_keyword_string, keyword_pairs};
+use super::list::has_one_host;
 use super::password::is_any_password;
 use super::text::{unexpanded, unprocessed};
 use crate::error::ConfigError;
-use crate::net::url::{UrlParts, is_host};
+use crate::net::url::{UrlParts, is_host, query_pairs, split_pair, split_query};
 
 const SEPARATORS: [char; 3] = [',', ';', ' '];
+
+/// How several JSON encoders write `&` and `=`.
+const JSON_AMPERSAND: &str = r"\u0026";
+const JSON_EQUALS: &str = r"\u003d";
+
+/// The parameters without which a client would silently use another database, or no TLS.
+const DECISIVE: [&str; 4] = ["db", "database", "dbname", "sslmode"];
 
 /// Returns an error if the parser would misread `text`, which is the connection string of one node.
 pub(super) fn find(text: &str) -> Option<ConfigError> {
     if is_keyword_string(text) {
         return in_keywords(text);
     }
+    if let Some(error) = json_escape(text).or_else(|| wrong_separator(text)) {
+        return Some(error);
+    }
     let url = UrlParts::of(text)?;
-    if url.login.is_some_and(hides_hosts) {
-        return Some(several_logins());
+    // libpq ends the login at the first `@`, so a second login is left among the hosts.
+    let later_hosts = url.hosts.split_once(',').map_or("", |(_, later)| later);
+    if url.login.is_some_and(hides_hosts) || later_hosts.contains('@') {
+        return Some(several_logins(&url));
     }
     // A URL parser would silently drop a control character at the end of the text.
     if (text.trim_end()).ends_with(|last: char| last.is_ascii_control()) {
@@ -35,18 +48,88 @@ pub(super) fn find(text: &str) -> Option<ConfigError> {
 /// Rejects `redis://x@a,y@b` in a variable or a flag. Commas separate nodes in those sources, so the text looks like
 /// two nodes with a login each. The parser would read it as the single host `b` with the login `x@a,y`.
 pub(super) fn check_one_login(text: &str) -> Result<(), ConfigError> {
-    let login = UrlParts::of(text).and_then(|url| url.login?.split_once('@'));
-    match login.is_some_and(|(_, rest)| rest.contains(',')) && !is_keyword_string(text) {
-        true => Err(several_logins()),
-        false => Ok(()),
+    let Some(url) = UrlParts::of(text).filter(|_| !is_keyword_string(text)) else {
+        return Ok(());
+    };
+    match url.login.and_then(|login| login.split_once('@')) {
+        Some((_, rest)) if rest.contains(',') => Err(several_logins(&url)),
+        _ => Ok(()),
     }
 }
 
-fn several_logins() -> ConfigError {
+fn several_logins(url: &UrlParts<'_>) -> ConfigError {
     let problem = "has a login inside its list of hosts, or a password that looks like one";
-    let remedy = "repeat the scheme for each node, or in the password write @ as %40, a comma as \
-                  %2C and ; as %3B";
+    let form = if has_one_host(url.scheme) {
+        "repeat the scheme for each node"
+    } else {
+        "write the login once, before the first host"
+    };
+    let remedy = format!("{form}, or in the password write @ as %40, a comma as %2C and ; as %3B");
     ConfigError::new(problem, remedy)
+}
+
+/// Splits `text` into what precedes the query, without the login, and the query's `name=value` pairs.
+fn place_and_pairs(text: &str) -> (String, impl Iterator<Item = &str>) {
+    let (place, query) = match UrlParts::of(text) {
+        Some(url) => ([url.scheme, url.hosts, url.path].concat(), url.query),
+        // `unix:/path` has a query, but no authority.
+        None => (split_query(text).0.to_owned(), split_query(text).1),
+    };
+    (place, query_pairs(query.unwrap_or_default()))
+}
+
+/// The names in `value` that stand between `separator` and `=`, as if further parameters began there.
+fn names_after<'a>(value: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str> {
+    let is_name =
+        |name: &&str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
+    let pairs = value.split(separator).skip(1);
+    let names = pairs.filter_map(|pair| Some(pair.split_once('=')?.0));
+    names.filter(is_name)
+}
+
+/// Finds the escapes of a JSON encoder, which remain unless the whole node list is a valid array. After an escaped `&`,
+/// all further parameters would become part of one value.
+///
+/// A backslash in a password stands for itself. So the login is not searched, and a password parameter only for an
+/// escaped `&` that another parameter follows.
+fn json_escape(text: &str) -> Option<ConfigError> {
+    let text = text.to_ascii_lowercase();
+    let (place, mut pairs) = place_and_pairs(&text);
+    let is_escaped = |part: &str| part.contains(r"\u00") || part.contains(r":\/");
+    let has_escape = |pair: &str| {
+        let (name, value) = split_pair(pair);
+        if is_any_password(pair) && !is_escaped(name) {
+            let value = value.replace(JSON_EQUALS, "=");
+            names_after(&value, JSON_AMPERSAND).next().is_some()
+        } else {
+            is_escaped(pair)
+        }
+    };
+    (is_escaped(&place) || pairs.any(has_escape)).then(|| {
+        let problem = r"has a JSON escape such as \u0026, which is decoded only in a valid JSON array";
+        let remedy = "write the character itself, such as &, or an array like [\"URL\"] without a trailing comma; \
+                      write a backslash that is no escape as %5C";
+        ConfigError::new(problem, remedy)
+    })
+}
+
+/// Finds a parameter that follows another separator than `&`, and so would become part of the previous value. Values
+/// such as an application's name may contain pairs after a comma, a semicolon or a space, so there only the
+/// [`DECISIVE`] names count.
+fn wrong_separator(text: &str) -> Option<ConfigError> {
+    let text = text.to_ascii_lowercase();
+    let hides_parameter = |pair: &str| {
+        let mut names = [",", ";", " "]
+            .into_iter()
+            .flat_map(|separator| names_after(pair, separator));
+        names_after(pair, "?").next().is_some() || names.any(|name| DECISIVE.contains(&name))
+    };
+    let (_, pairs) = place_and_pairs(&text);
+    let mut pairs = pairs.filter(|pair| !is_any_password(pair));
+    pairs.any(hides_parameter).then(|| {
+        let remedy = "separate parameters with &, or write an = inside a value as %3D";
+        ConfigError::new("has a parameter inside the value of another", remedy)
+    })
 }
 
 /// Whether the login of `redis://u:p@a,u:p@b` or `redis://a:6379,u:p@b` contains `a`, which was meant as a host.

@@ -8,7 +8,7 @@
 //! The login, the database and the remaining parameters are handled by the parser of plain `redis://` URLs.
 
 use super::address::{Location, NodeAddress, Topology};
-use super::advice::ENCODING;
+use super::advice::unencoded_login;
 use super::password::{Password, SentinelLogin};
 use super::redis_url::{self, decode};
 use crate::error::ConfigError;
@@ -58,8 +58,7 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
     // An `@` in the path or in a parameter's name is the real end of a password that has an unencoded `/` or `?`.
     let mut names = query_pairs(query).map(|pair| split_pair(pair).0);
     if path.contains('@') || names.any(|name| name.contains('@')) {
-        let problem = "the user name or password contains a character that must be encoded";
-        return Err(ConfigError::new(problem, ENCODING));
+        return Err(unencoded_login(true));
     }
     if hosts.ends_with("#insecure") || parts.query.unwrap_or(path).ends_with("#insecure") {
         let remedy = "write the parameter tls_verify=none";
@@ -99,6 +98,11 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
         let slots = slots.unwrap_or(DEFAULT_SLOTS.into());
         (slots.into_iter().map(Locator::Slot).collect(), path)
     };
+
+    // A service's name may contain a comma, but then only a database's number follows it.
+    if path.contains(',') && !database.chars().all(|c| c.is_ascii_digit()) {
+        return Err(wrong("the URL has a path after each host"));
+    }
 
     // The node is named after the alphabetically first host, so that the name does not depend on the order of the
     // hosts.

@@ -249,6 +249,9 @@ fn repair(fault: &Fault) -> Option<&'static str> {
         Unresolved => "check the host names",
         Auth => "correct the credentials",
         Loading => "try again shortly",
+        Duplicate if fault.server().is_some() => {
+            "list all sentinels of a service, or all members of a cluster, in one URL"
+        }
         Duplicate => "list each server once",
         ReadOnly | NotServing | Busy | OutOfMemory | Misconfigured | WrongSlot | Protocol
         | ServerError => "run `quorumlock check` for advice",

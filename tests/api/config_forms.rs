@@ -287,7 +287,7 @@ fn unsupported_node_address_formats_are_refused_with_a_suggested_fix() {
             ("sentinel://a:26379", "redis+sentinel://"),
             ("/run/redis.sock", "unix://"),
             ("Host=db;Database=app;Password=SECRET", "postgres://"),
-            ("postgres://app@a/app postgres://app@b/app", "one store"),
+            ("postgres://app@a/app etcd://b", "one store"),
             ("http://a.example:2379", "etcd://"),
             ("a.example:2181,b.example:2181/team", "zookeeper://"),
             ("etcd://http://a:2379", "second scheme"),
@@ -340,6 +340,132 @@ fn node_list_that_would_be_misread_is_refused() {
                 ("options=x:redis://:SECRET@a", "only the URL"),
             ],
         );
+    }
+}
+
+/// Only a valid JSON array is decoded. Elsewhere, the parameters after an escaped `&` would become part of one value, and
+/// the client would use another database, or no TLS.
+#[test]
+fn undecoded_json_escape_is_refused() {
+    for url in [
+        r"redis://:SECRET@a?protocol=3\u0026db=3",
+        r"redis://a?protocol\u003d3\u0026db\u003d3",
+        r"redis://a?pass=SECRET\u0026db=3",
+        r"redis://a?pass=SECRET\u0026db\u003D3",
+        r"redis+sentinel://a,b/m?sentinel_pass=SECRET\u0026db=3",
+        r"redis\u002Bcluster://a,b",
+        r"redis:\/\/:SECRET@a",
+        r"unix:/run/a.sock?protocol=3\u0026db=3",
+        r"postgres://a/app?application_name=x\u0026sslmode=require",
+        r"postgres://a/app?user=u@b\u0026sslmode=require",
+        r"postgres://a/app?password=SECRET\u0026sslmode=require",
+        r"etcds://a?ca_file=ca.pem\u0026tls_verify=chain",
+        r"zookeeper://a/caf\u00e9",
+    ] {
+        for form in ["URL", "\"URL\"", "[\"URL\",]", "['URL']"] {
+            assert_refused(nodes, &[(&form.replace("URL", url), "JSON escape")]);
+        }
+        assert_refused(nodes_in_file, &[(url, "JSON escape")]);
+    }
+    // The error's two remedies.
+    assert_same(
+        nodes,
+        &[
+            (r#""redis://a?protocol=3&db=3""#, "redis://a/3"),
+            (r#"["redis://a?protocol=3\u0026db=3"]"#, "redis://a/3"),
+        ],
+    );
+}
+
+#[test]
+fn parameter_after_a_wrong_separator_is_refused() {
+    assert_refused(
+        nodes,
+        &[
+            ("redis://:SECRET@a?protocol=3?db=3", "with &"),
+            ("redis://a?protocol=3;db=3", "with &"),
+            ("redis://a?protocol=3,DB=3", "with &"),
+            ("redis://a?protocol=3,b?protocol=3", "with &"),
+            ("postgres://a?application_name=x?sslmode=require", "with &"),
+            ("postgres://a?application_name=x;sslmode=require", "with &"),
+            ("postgres://a?application_name=x sslmode=require", "with &"),
+        ],
+    );
+}
+
+#[test]
+fn backslashes_and_separators_inside_values_are_accepted() {
+    assert_same(
+        nodes,
+        &[
+            (r"redis://:a\b\u0026db=3@a", "redis://a"),
+            (r"redis://dom\u0041:p@a", "redis://a"),
+            (r"redis://a?pass=a\b\u003d\u0026c&db=3", "redis://a/3"),
+            (r"redis://a?pass=a:\/\/b", "redis://a"),
+            (r"unix:/a?pass=a:\/\/b", "unix:/a"),
+            (r"redis://a?pass=a%5Cu0026db=3", "redis://a"),
+            ("redis://a?pass=a?db=3;db=4", "redis://a"),
+            ("redis://a?client_name=app=x,env=y;z?", "redis://a"),
+            ("redis://a?client_name=x;db%3D3?db%3D3", "redis://a"),
+            (r"rediss://a?ca_file=C:\users\u2024\ca.pem", "rediss://a"),
+            (r"postgres://u:p?q\u0026r=s@a/app", "postgres://a/app"),
+            (
+                "postgres://a/app?application_name=x;host=web1",
+                "postgres://a/app",
+            ),
+            ("postgres://a/app?options=-c a=1 -c b=2", "postgres://a/app"),
+            (r"host=a dbname=app password=\\u0026b=c", "postgres://a/app"),
+        ],
+    );
+}
+
+/// Sentinels, cluster members and PostgreSQL's standbys form one node. Advice to repeat the scheme would split it.
+#[test]
+fn hosts_of_one_node_are_sent_to_one_url() {
+    let once = "write the login once, before the first host";
+    assert_refused(
+        nodes,
+        &[
+            ("redis+sentinel://:SECRET@a:1,:SECRET@b:1/m", once),
+            ("redis+sentinel://SECRET@a,SECRET@b/m", once),
+            ("rediss+cluster://u:SECRET@a,u:SECRET@b", once),
+            ("postgres://u:SECRET@a,u:SECRET@b/app", once),
+            ("postgres://u@a,u@b/app", once),
+            ("postgres://a/app postgres://b/app", "belong in one URL"),
+            ("redis+cluster://a,b redis+cluster://b,c", "in one URL"),
+            (
+                "redis+sentinel://a/m,b/m",
+                "host2:26379,host3:26379/service",
+            ),
+            ("redis+cluster://a/0,b/0", "a path after each host"),
+        ],
+    );
+    for list in [
+        "redis+sentinel://:SECRET@a:1,b:1/m",
+        "redis+sentinel://a,b/m,n/3",
+        "redis+sentinel://a/m redis+sentinel://b/m redis+sentinel://c/m",
+        "rediss+cluster://u:SECRET@a,b",
+        "postgres://u:SECRET@a,b/app",
+    ] {
+        nodes(list).unwrap().validate().expect(list);
+    }
+}
+
+/// Compose and Kubernetes cannot encode a password that they substitute into a URL.
+#[test]
+fn unencoded_password_error_names_a_way_that_its_store_has() {
+    for (url, way) in [
+        ("redis://:SECRET/x+y=@a,b,c", "?pass="),
+        ("redis+sentinel://:SECRET/x+y=@a,b/m", "?pass="),
+        ("redis+cluster://:SECRET/x+y=@a,b", "?pass="),
+        ("postgres://u:SECRET/x+y=@a/app", "?password="),
+        ("postgres://u:SECRET/x@a/app", "?password="),
+        ("etcd://u:SECRET/x+y=@a", "password_env in a config file"),
+        ("zookeeper://u:SECRET/x@a", "password_env in a config file"),
+    ] {
+        assert_refused(nodes, &[(url, way)]);
+        let error = nodes(url).unwrap().validate().unwrap_err();
+        assert_eq!(error.remedy().contains("?pass"), way.starts_with('?'));
     }
 }
 

@@ -66,6 +66,41 @@ fn repeat_grant_that_commits_after_the_caller_gave_up_is_released() {
     });
 }
 
+#[test]
+fn advised_url_of_primary_and_standby_grants_locks() {
+    let primary = server();
+    let standby = primary.standby();
+    let hosts = [&standby, &primary].map(|server| server.dir().display().to_string());
+    let hosts = hosts.map(|host| host.replace('/', "%2F"));
+    let url = |hosts: &str| format!("postgres://postgres@{hosts}/postgres");
+    let one_each = patient(hosts.iter().map(|host| url(host)), LONG);
+    let error = one_each.validate().unwrap_err();
+    assert!(error.remedy().contains("belong in one URL"), "{error}");
+    let client = open(patient([url(&hosts.join(","))], LONG));
+    drop(block_on(take(&client, "job")));
+}
+
+#[test]
+fn advised_parameter_takes_an_unencoded_password() {
+    let (server, password) = (Postgres::on_tcp(), "q3/8k+x1c=");
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(&format!(
+        "SET synchronous_commit = on; CREATE USER app SUPERUSER PASSWORD '{password}'"
+    ));
+    let rules = "local all all trust\nhost all all all md5\n";
+    std::fs::write(server.dir().join("data/pg_hba.conf"), rules).expect("a file");
+    server.restart();
+    let place = format!("127.0.0.1:{}/postgres", server.port());
+    let in_login = patient([format!("postgres://app:{password}@{place}")], LONG);
+    let error = in_login.validate().unwrap_err().to_string();
+    assert!(
+        error.contains("?password=") && !error.contains("8k"),
+        "{error}"
+    );
+    let url = format!("postgres://app@{place}?password={password}");
+    drop(block_on(take(&open(patient([url], LONG)), "job")));
+}
+
 /// The URL lists two hosts. The first is made read-only, then paused, then killed, and each time a new client must take
 /// its lock on the second.
 #[test]

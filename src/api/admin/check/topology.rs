@@ -36,6 +36,12 @@ pub(super) fn remedy(fault: &Fault, locator: &Locator) -> String {
             "see that a majority of the addresses in the URL answers, and announces the same address"
         }
         _ if fault.known_cause() == Some(&Cause::SlotMigrating) => remedies::for_redis(fault),
+        (_, FaultKind::Duplicate) if is_cluster => {
+            "list the cluster once, with its members in one URL: redis+cluster://host1,host2,host3"
+        }
+        (_, FaultKind::Duplicate) => {
+            "list the service once, with its sentinels in one URL: redis+sentinel://host1,host2,host3/service"
+        }
         (_, FaultKind::NotServing) if is_cluster => {
             return format!(
                 "wait for a failover, or start the members that CLUSTER NODES shows as failed; every slot needs a \
@@ -59,6 +65,10 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
             findings.extend(behind_one_address(settings, node));
             continue;
         };
+        // A duplicate shares its primary with its twin, and moving the slot would move both.
+        if node.fault.as_ref().map(Fault::kind) == Some(FaultKind::Duplicate) {
+            continue;
+        }
         // All slots of a cluster are located through the same members, so the same finding can come up for each slot.
         let mut found = witnesses(node);
         found.retain(|finding| !findings.contains(finding));
@@ -107,8 +117,7 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
             "{} is the only witness: locks need it, and are safe only if it never names a replaced primary",
             only.name
         );
-        let remedy =
-            "list three sentinels or members, unless this is the endpoint of a managed service";
+        let remedy = "list three sentinels or members in one URL, unless this is the endpoint of a managed service";
         found.push(Finding::note(measured, remedy));
     } else if node.witnesses.len() == 2 {
         let measured = "the URL lists two witnesses, and locks need both of them";

@@ -9,7 +9,8 @@ use crate::net::pairs::{Pair, take_pair};
 use crate::net::url::{self, LoginEnd, UrlParts, query_pairs, split_query, split_scheme};
 
 const URL_FORM: &str = "write postgres://user@host:5432/database?sslmode=verify-full; in user names \
-                        and passwords write @ as %40, / as %2F, ? as %3F, & as %26 and % as %25";
+                        and passwords write @ as %40, / as %2F, ? as %3F, & as %26 and % as %25, or move \
+                        the password to the parameter ?password=, which takes / as it is";
 
 const PAIRS_FORM: &str = "write host=db.example dbname=app user=app, and put a value that has \
                           spaces in single quotes";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::executor::block_on;
 use quorumlock::Severity::{Critical, Note, Warning};
 use support::{Proxy, Server, ShardedCluster, encode, eventually, server_version};
 
@@ -23,6 +24,12 @@ macro_rules! troubles {
 fn quoted<'a>(message: &'a str, start: &str, ends: &[char]) -> &'a str {
     let (_, rest) = message.split_once(start).expect(start);
     rest.split(ends).next().unwrap_or(rest)
+}
+
+/// Splits the URL of a service or a cluster into one URL for each host.
+fn url_for_each_host(url: &str) -> Vec<String> {
+    let hosts = quoted(url, "://", &['/']);
+    Vec::from_iter(hosts.split(',').map(|host| url.replace(hosts, host)))
 }
 
 fn snapshot_path(server: &Server) -> String {
@@ -273,6 +280,14 @@ troubles! {
         signs: [Error("write redis+sentinel://")],
         follow: |site, message| site.urls = vec![quoted(message, "write ", &[')']).to_owned()],
     }
+    url_for_each_sentinel on sentinel {
+        cause: |site| {
+            site.urls = url_for_each_host(&site.urls[0]);
+            name(&site.deployment.sentinels[1])
+        },
+        signs: [Error("in one URL"), Check(Critical, "in one URL: redis+sentinel://")],
+        follow: |site, _| site.urls = vec![site.deployment.url()],
+    }
 
     cluster_announces_closed_ports on cluster {
         cause: |site| {
@@ -320,6 +335,29 @@ troubles! {
         follow: |site, _| {
             site.deployment.begin_migration(ShardedCluster::SLOTS[0], 0);
             site.deployment.finish_migration(ShardedCluster::SLOTS[0], 0, Duration::ZERO);
+        },
+    }
+    url_for_each_member on cluster {
+        cause: |site| {
+            site.urls = url_for_each_host(&site.urls[0]);
+            name(&site.deployment.servers[1])
+        },
+        signs: [Error("in one URL"), Check(Critical, "in one URL: redis+cluster://")],
+        follow: |site, _| {
+            let report = format!("{:?}", block_on(site.client().check()));
+            assert!(!report.contains("move one of the slots"), "{report}");
+            site.urls = vec![site.deployment.url()];
+        },
+    }
+    member_denies_the_keys on cluster {
+        cause: |site| {
+            site.node = |node| node.username("locker").password(SECRET);
+            run(&site.deployment.servers, &format!("ACL SETUSER locker on >{SECRET} +@all allchannels"));
+            "127.0.0.1".to_owned()
+        },
+        signs: [Error("needed: ")],
+        follow: |site, message| {
+            run(&site.deployment.servers, &format!("ACL SETUSER locker {}", quoted(message, "needed: ", &[')'])));
         },
     }
     members_as_nodes on cluster {

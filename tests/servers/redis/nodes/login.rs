@@ -5,7 +5,7 @@ use std::io::Write;
 use quorumlock::{Config, Node};
 
 use support::nodes::{NODE_TIMEOUT, TTL, client, key, settings};
-use support::{Reply, Server};
+use support::{Cluster, Reply, Server};
 
 const USER: &str = "a@b";
 const PASSWORD: &str = "p@s/s#1%25:+=?&[é ";
@@ -137,4 +137,18 @@ async fn maxclients_error_is_reported() {
     let text = error.to_string();
     assert!(text.contains("max number of clients"), "{text}");
     drop(probe);
+}
+
+/// Compose and Kubernetes cannot encode a generated password that they substitute into a variable.
+#[tokio::test]
+async fn advised_parameter_takes_an_unencoded_password() {
+    let password = r"q3/8k+x@v?N\1c=";
+    let cluster = Cluster::with(3, |_, server| server.args(["--requirepass", password]));
+    let hosts = cluster.urls().join(",").replace("redis://", "");
+    let config = |url: String| settings([""; 0]).with_vars([("QUORUMLOCK_NODES".to_owned(), url)]);
+    let error = config(format!("redis://:{password}@{hosts}")).and_then(|it| it.validate());
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("?pass=") && !error.contains("8k"), "{error}");
+    let client = client(config(format!("redis://{hosts}?pass={password}")).unwrap());
+    drop(client.lock("job").acquire().await.unwrap());
 }
