@@ -407,24 +407,36 @@ impl Vote {
     }
 }
 
-/// Displays a resource's name: quoted if it is UTF-8, and escaped otherwise.
+/// Displays a resource's name in quotes, and shortens a long one.
 pub(crate) struct Printable<'a>(pub(crate) &'a [u8]);
+
+impl Printable<'_> {
+    /// The whole name in quotes. Unprintable characters are escaped, and so are the bytes beyond ASCII of a name that is
+    /// not UTF-8.
+    pub(crate) fn whole(&self) -> String {
+        match std::str::from_utf8(self.0) {
+            Ok(text) => quoted(text),
+            Err(_) => format!("\"{}\"", self.0.escape_ascii()),
+        }
+    }
+}
+
+/// Unlike `{:?}`, `escape_debug` keeps combining marks, which scripts such as Thai need. But it escapes apostrophes.
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.escape_debug()).replace("\\'", "'")
+}
 
 impl fmt::Display for Printable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = self.0;
-        match std::str::from_utf8(bytes) {
-            Ok(text) if text.len() <= 200 => write!(f, "{text:?}"),
-            Ok(text) => {
-                let start: String = text.chars().take(60).collect();
-                write!(f, "{start:?}… ({} bytes)", text.len())
-            }
-            Err(_) if bytes.len() <= 200 => write!(f, "\"{}\"", bytes.escape_ascii()),
-            Err(_) => {
-                let start = bytes[..60].escape_ascii();
-                write!(f, "\"{start}\"… ({} bytes)", bytes.len())
-            }
+        if bytes.len() <= 200 {
+            return f.write_str(&self.whole());
         }
+        let start = match std::str::from_utf8(bytes) {
+            Ok(text) => quoted(&String::from_iter(text.chars().take(60))),
+            Err(_) => format!("\"{}\"", bytes[..60].escape_ascii()),
+        };
+        write!(f, "{start}… ({} bytes)", bytes.len())
     }
 }
 
@@ -563,6 +575,16 @@ mod tests {
             attempt(Headline::Unavailable, vec![refused]).to_string(),
             "lock \"nightly\" is unavailable: n1:6379: connection refused; start what is down; gave up after 2.0s"
         );
+    }
+
+    #[test]
+    fn name_keeps_its_combining_marks() {
+        let shown = |name: &str| Printable(name.as_bytes()).to_string();
+        assert_eq!(shown("Bob's บัญชี"), "\"Bob's บัญชี\"");
+        assert!(shown(&"บัญชี".repeat(40)).starts_with("\"บัญชีบัญชี"));
+        // A leading mark would combine with the quote.
+        let escaped = shown("\u{e31}\\'\n\x1b\u{202e}");
+        assert_eq!(escaped, r#""\u{e31}\\'\n\u{1b}\u{202e}""#);
     }
 
     #[test]

@@ -173,13 +173,9 @@ fn narrow_row(lock: &Listed) -> [String; 4] {
     [resource, state, left, holder]
 }
 
-/// Quotes a resource name, and escapes its bytes if it is not UTF-8.
+/// Quotes and escapes a resource name by the library's rule.
 pub(crate) fn name(resource: &[u8]) -> String {
-    match std::str::from_utf8(resource) {
-        // Unlike `{:?}`, `escape_debug` keeps combining marks, which many scripts need. But it escapes apostrophes.
-        Ok(text) => format!("\"{}\"", text.escape_debug()).replace("\\'", "'"),
-        Err(_) => format!("\"{}\"", resource.escape_ascii()),
-    }
+    Status::quote_name(resource)
 }
 
 fn time_left(left: Option<Duration>) -> String {

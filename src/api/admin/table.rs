@@ -10,6 +10,15 @@ use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status
 use crate::api::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
 
+impl Status {
+    /// Quotes and escapes a resource's name as the library's messages do, but never shortens it.
+    #[doc(hidden)] // For the command.
+    #[must_use]
+    pub fn quote_name(resource: &[u8]) -> String {
+        Printable(resource).whole()
+    }
+}
+
 /// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left`
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

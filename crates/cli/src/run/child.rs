@@ -17,6 +17,7 @@ use rustix::process::{WaitOptions, wait};
 use super::super::args::Run;
 use super::super::exit::{self, Failure};
 use super::super::layout::escaped;
+use super::super::table;
 use super::descendants;
 use super::plan::Plan;
 use super::watchdog::{Standby, Watchdog};
@@ -244,8 +245,8 @@ fn spawn_failure(args: &Run, program: &OsStr, error: &io::Error) -> Failure {
         "; if it is a shell line, put -c before it"
     } else {
         &format!(
-            "; {:?} was taken as the lock's name, which comes before the command",
-            args.resource
+            "; {} was taken as the lock's name, which comes before the command",
+            table::name(args.resource.as_bytes())
         )
     };
     Failure::new(code, format!("{program:?} cannot be run: {error}{hint}"))

@@ -306,14 +306,20 @@ fn json_keeps_control_characters_of_a_name() {
     );
 }
 
-/// Operators copy names from the output, so the vowel marks of Thai must not be escaped.
+/// Operators copy names from the output, so the vowel marks of Thai must not be escaped. The library writes the message
+/// of `release`, and the command writes the others.
 #[test]
 fn name_is_shown_with_its_combining_marks() {
     let site = Site::start(1);
     let name = "Bob's บัญชี \"\x1b\u{202e}";
     let shown = r#""Bob's บัญชี \"\u{1b}\u{202e}""#;
     site.occupy(name, LIMIT);
-    for args in [&["list"][..], &["run", "-n", name, "true"]] {
+    for args in [
+        &["list"][..],
+        &["run", "-n", name, "true"],
+        &["release", "--force", name],
+        &["run", name, "no-such-program"],
+    ] {
         let done = site.spawn_patient(args).finish();
         assert!(
             done.out.contains(shown) || done.err.contains(shown),
