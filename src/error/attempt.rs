@@ -104,8 +104,10 @@ impl Attempt {
         self.limit
     }
 
-    /// How long there will be no quorum, counted from the failure, if nodes only have to wait for their votes, as after a
-    /// restart. It is `None` for all other failures. A node that recovers or fails meanwhile can change that time.
+    /// The time from this failure until enough restarted or new nodes have waited out their delay to form a quorum.
+    ///
+    /// It is `None` unless the error is [`AcquireError::Unavailable`] and waiting alone restores the quorum. The time
+    /// can change if another node recovers or fails meanwhile.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         let left = self.failures().retry_after();

@@ -187,8 +187,8 @@ fn pending_vote(fault: &Fault) -> Option<(NoVote, Duration)> {
     }
 }
 
-/// Whether a node waits because it was found empty, as the servers of a test suite are. A user of `"strict"` has asked
-/// for the wait of new nodes.
+/// Whether a node waits because it was found empty, which is usual for the servers of a test suite. [`NoVote::Strict`]
+/// does not count, because a user who has chosen `restart_guard = "strict"` wants empty nodes to wait.
 fn is_new_or_flushed(why: NoVote) -> bool {
     use Reason::{Emptied, LostData, NoData};
     matches!(

@@ -36,7 +36,8 @@ impl Settings {
         let Some(drift) = Drift::new(factor, margin).filter(is_usable) else {
             return Vec::new();
         };
-        // A delay that the user has set does not grow with the factor, and would be refused.
+        // A larger factor raises the shortest valid `restart_delay`. The default follows it, but a value that the user
+        // has set must be raised too, or the proposed settings would be refused.
         let least = least_restart_delay(self.max_ttl, drift);
         if rate.is_some() && given.restart_delay.is_some_and(|delay| delay < least) {
             lines.push(format!("restart_delay = \"{}s\"", least.as_secs() + 1));
