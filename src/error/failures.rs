@@ -187,8 +187,8 @@ fn pending_vote(fault: &Fault) -> Option<(NoVote, Duration)> {
     }
 }
 
-/// Whether a node waits because it was found empty, as the servers of a test suite are. A user of `"strict"` has asked
-/// for the wait of new nodes.
+/// Whether a node waits because it was found empty, which is usual for the servers of a test suite. [`NoVote::Strict`]
+/// does not count, because a user who has chosen `restart_guard = "strict"` wants empty nodes to wait.
 fn is_new_or_flushed(why: NoVote) -> bool {
     use Reason::{Emptied, LostData, NoData};
     matches!(
@@ -249,6 +249,9 @@ fn repair(fault: &Fault) -> Option<&'static str> {
         Unresolved => "check the host names",
         Auth => "correct the credentials",
         Loading => "try again shortly",
+        Duplicate if fault.server().is_some() => {
+            "list all sentinels of a service, or all members of a cluster, in one URL"
+        }
         Duplicate => "list each server once",
         ReadOnly | NotServing | Busy | OutOfMemory | Misconfigured | WrongSlot | Protocol
         | ServerError => "run `quorumlock check` for advice",
