@@ -33,6 +33,16 @@ enter_workspace() {
     export CARGO PATH=${CARGO%/*}:$PATH
 }
 
+# compile CARGO_ARGUMENT...: rustc allocates with jemalloc, and is faster on transparent huge pages. Redis reads the same
+# variable, so this is only for commands that run no test.
+compile() {
+    if [ -d /sys/kernel/mm/transparent_hugepage ]; then
+        MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always} "$CARGO" "$@"
+    else
+        "$CARGO" "$@"
+    fi
+}
+
 # Prints the directory that $CARGO builds into.
 target_dir() { "$CARGO" metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'; }
 

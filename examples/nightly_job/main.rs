@@ -12,6 +12,8 @@
 //! ```
 //!
 //! The program exits with 0 only if every step had the expected result. Otherwise it names the step that failed.
+//!
+//! `scripts/demo` builds this source as the package `crates/demo`, so it can use only the crates that are listed there.
 
 use std::env;
 use std::process::ExitCode;

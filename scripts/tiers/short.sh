@@ -2,7 +2,7 @@
 # The short run, which needs only Rust and a Redis server. It names whole modules, so that new tests join it.
 
 # Prints a pattern for the tests that are marked for the standard tier. The short run shares its build with the complete
-# run and the demo, and that build does not ignore them.
+# run, and that build does not ignore them.
 standard_tests() {
     find src crates tests -name target -prune -o -name '*.rs' -exec \
         sed -n '/support::tier(standard/,/fn /s/.*fn \([a-z0-9_]*\).*/::\1$/p' {} + | paste -sd '|' -

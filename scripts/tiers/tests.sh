@@ -45,16 +45,6 @@ check_server() {
     [[ $("$QUORUMLOCK_SERVER" --version) != *v=6.* ]] || leave_out "the test that needs Redis 7" error_statistics
 }
 
-# compile CARGO_ARGUMENT...: rustc allocates with jemalloc, and is faster on transparent huge pages. Redis reads the same
-# variable, so this is only for commands that run no test.
-compile() {
-    if [ -d /sys/kernel/mm/transparent_hugepage ]; then
-        MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always} "$CARGO" "$@"
-    else
-        "$CARGO" "$@"
-    fi
-}
-
 # build TARGET_OPTION...: builds the test programs for run_tests. A failure ends the run.
 build() {
     now_at "the build"
