@@ -64,7 +64,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: valkey
-          image: valkey/valkey:8.1.10-alpine
+          image: valkey/valkey:8.1.12-alpine
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -30,7 +30,7 @@ impl Network {
         ]);
         for node in NODES {
             let mut run = network.run(node);
-            run.args(["--detach", "valkey/valkey:8.1.10-alpine", "valkey-server"]);
+            run.args(["--detach", "valkey/valkey:8.1.12-alpine", "valkey-server"]);
             run.args([
                 "--appendonly",
                 "yes",
