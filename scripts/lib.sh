@@ -393,8 +393,8 @@ own_cluster() {
         [ "$base" -lt $(($1 + 1000)) ] || die "no five ports from $1 on are free, or target/cluster is not writable"
         claim_cluster "$base" || continue
         export QUORUMLOCK_CLUSTER_BASE_PORT=$base
-        # An earlier run may have been ended by SIGKILL, which no trap sees.
-        "$CLUSTER" down
+        # An earlier run may have been ended by SIGKILL, which no trap sees. If nodes stay, their ports are passed over.
+        quietly "$CLUSTER" down || true
         [ "$(free_base_port "$base")" != "$base" ] || break
         rm "$CLAIM"
     done

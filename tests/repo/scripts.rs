@@ -191,10 +191,104 @@ fn cluster_spares_the_process_of_a_stale_pid() {
     assert_prints(&[SANDBOX, script].concat(), "TERM\n");
 }
 
+/// Replaces `docker` by an engine that has Podman 4.3's gaps, and podman-compose's labels. A container is a file with its
+/// state, and a local node is a file too. Calls that match `$REFUSE` fail, and `$MADE_IN` overrides the directory in the
+/// labels. `cluster ARGUMENTS...` prints the script's status, what it did to the containers, and what is left.
+const ENGINE_MOCKS: &str = r#"
+    unset COMPOSE_PROJECT_NAME QUORUMLOCK_CLUSTER QUORUMLOCK_CLUSTER_BASE_PORT
+    export QUORUMLOCK_SERVER=$work/bin/server MADE_IN=$PWD REFUSE=nothing
+    mkdir "$work/engine"
+    mock "$work/bin/docker-compose" false
+    mock "$QUORUMLOCK_SERVER" 'touch "$work/local$4"'
+    echo 'port_taken() { grep -qsE "running|paused" "$work/engine/node${1#710}"; }
+        wait_until() { true; }' >>scripts/lib.sh
+    mock "$work/bin/docker" 'cd "$work/engine"
+        echo "Emulate Docker CLI using podman." >&2
+        case "$*" in $REFUSE | *status=restarting* | *".Label "*) echo "Error: refused" >&2; exit 125 ;; esac
+        for node; do
+            case "$node $*" in
+                node?" inspect "*)
+                    echo "$3" | sed -e "s/{{.Id}}/$node/; s/{{.State.Status}}/$(cat $node)/; s/{{[^}]*service.}}/$node/" \
+                        -e "s,{{[^}]*working_dir.}},$MADE_IN,; s/{{[^}]*}}//g" ;;
+                node?" compose "*" up "* | node?" unpause "*) echo running >$node ;;
+                node?" pause "*) echo paused >$node ;;
+                node?" kill "* | node?*" stop "*) echo exited >$node; echo "ended $node" >>"$work/log" ;;
+                node?*" rm "*) rm $node ;;
+            esac
+        done
+        [ $1 != ps ] || ls'
+    cluster() {
+        : >"$work/log"
+        scripts/cluster "$@" 2>"$work/said"
+        echo "$*:" $? $(cat "$work/log") / $(cat "$work"/engine/* 2>/dev/null | uniq -c)
+    }
+    said() { grep -o "$1" "$work/said"; }
+"#;
+
+#[test]
+fn cluster_controls_containers_on_podman() {
+    let script = r#"
+        for words in up 'kill 1' 'pause 2' 'resume 2' 'restart 1 3' down; do cluster $words; done
+    "#;
+    let expected = "up: 0 / 5 running\n\
+        kill 1: 0 ended node1 / 1 exited 4 running\n\
+        pause 2: 0 / 1 exited 1 paused 3 running\n\
+        resume 2: 0 / 1 exited 4 running\n\
+        restart 1 3: 0 ended node3 / 5 running\n\
+        down: 0 /\n";
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), expected);
+}
+
+/// Each command must fail with the engine's error, whichever of its calls the engine refuses.
+#[test]
+fn cluster_reports_the_errors_of_its_engine() {
+    let script = r#"
+        for case in ps\ {up,down,{kill,pause,resume,restart}\ 1} 'inspect down' 'kill kill 1' 'pause pause 1' \
+            'stop restart 1' {rm,volume}\ {down,'restart 1 --empty'}; do
+            for n in 1 2 3 4 5; do echo running >"$work/engine/node$n"; done
+            if REFUSE="${case%% *} *" scripts/cluster ${case#* } 2>"$work/said"; then echo "succeeded: $case"; fi
+            said "docker ${case%% *} failed" >/dev/null || echo "silent: $case"
+        done
+        echo done
+    "#;
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), "done\n");
+}
+
+/// The engine does not answer, cannot describe the new containers, or shows other labels than Compose should have set.
+#[test]
+fn cluster_uses_processes_if_it_cannot_find_containers() {
+    let script = r#"
+        for setting in 'REFUSE=*' 'REFUSE=inspect*' MADE_IN=; do (
+            export "$setting"
+            cluster up | sed 's/ ended node.//g'
+            ls "$work" | grep -c ^local
+            cluster down
+            rm "$work"/local*
+        ) done
+    "#;
+    let expected = "up: 0 /\n5\ndown: 0 /\n".repeat(3);
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), &expected);
+}
+
+#[test]
+fn moved_clone_is_told_to_run_compose_down() {
+    let script = r#"
+        scripts/cluster up && cd .. && mkdir moved && mv clone moved && cd moved/clone
+        for words in 'kill 1' up down; do cluster $words && said '"[^"]*docker compose down"'; done
+    "#;
+    let expected = ["kill 1: 1", "up: 1", "down: 0"].map(|outcome| {
+        format!("{outcome} / 5 running\n\"COMPOSE_PROJECT_NAME=clone docker compose down\"\n")
+    });
+    assert_prints(
+        &[SANDBOX, ENGINE_MOCKS, script].concat(),
+        &expected.concat(),
+    );
+}
+
 /// `demo CODE` runs the code between the demo's set-up and its clean-up. All ports count as free.
 const DEMO_MOCKS: &str = r#"
-    mock scripts/cluster 'eval "$ON_DOWN"; echo $1 $QUORUMLOCK_CLUSTER_BASE_PORT'
-    demo() { TMPDIR=$work bash -ec ". scripts/lib.sh; port_taken() { false; }; own_cluster 7401; $1"; }
+    mock scripts/cluster 'eval "$ON_DOWN"; echo $1 $QUORUMLOCK_CLUSTER_BASE_PORT >&3'
+    demo() { TMPDIR=$work bash -ec ". scripts/lib.sh; port_taken() { false; }; own_cluster 7401; $1" 3>&1; }
     export -f demo
 "#;
 
@@ -217,7 +311,7 @@ fn demo_removes_only_abandoned_nodes() {
 fn demo_cleans_up_despite_a_second_signal() {
     let script = r#"
         setsid -w bash -ec '. scripts/lib.sh; port_taken() { false; }; own_cluster 7401
-            export ON_DOWN="kill -TERM -$$"; kill -TERM -$$' 2>&1
+            export ON_DOWN="kill -TERM -$$"; kill -TERM -$$' 2>&1 3>&1
     "#;
     let expected =
         "down 7401\nInterrupted. Removing the nodes, which can take some seconds.\ndown 7401\n";
