@@ -25,9 +25,9 @@ TEXT
 
 inventory() {
     local filter=(--filter "name=$COMPOSE_PROJECT_NAME")
-    docker ps -a "${filter[@]}" --format '{{.ID}} {{.State}}'
-    docker volume ls -q "${filter[@]}"
-    docker network ls -q "${filter[@]}"
+    docker ps -a "${filter[@]}" --format '{{.ID}} {{.State}}' &&
+        docker volume ls -q "${filter[@]}" &&
+        docker network ls -q "${filter[@]}"
 }
 
 # The application has a service with the name of a node.
