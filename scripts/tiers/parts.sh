@@ -7,6 +7,7 @@ manual            the links and examples of the manual, and the tests that read 
 features          the build with each feature alone, with none and with all
 platforms         the tests compile on the oldest Rust and for macOS; a program runs under Wine and on emulated aarch64
 lowest            the build and tests with the lowest versions of the dependencies
+highest           the build and tests with the newest versions of the dependencies
 release           the steps of a release that need no account
 unit              unit tests, the public API, logs and metrics
 models            the model checks and the unit tests of the protocol
@@ -155,7 +156,7 @@ find_redis_py() {
 run_part() {
     local valkey
     case $1 in
-        lints | features | platforms | lowest | release | network) ;;
+        lints | features | platforms | lowest | highest | release | network) ;;
         manual | races) prepare standard --tests ;;
         etcd-proxy | oldest | newest) prepare standard --test servers ;;
         unit) prepare full --tests ;;
@@ -176,7 +177,7 @@ run_part() {
             doc_tests
             step "$1" run_tests "$CORES" "$(tests_of_figures)"
             ;;
-        features | lowest | release) step "$1" "scripts/$1" ;;
+        features | lowest | highest | release) step "$1" "scripts/$1" ;;
         platforms)
             step "$1" scripts/cross-check tests
             step "Windows, under Wine" scripts/cross-run windows
