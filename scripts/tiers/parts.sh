@@ -15,6 +15,7 @@ swarm             the simulation of mutual exclusion under random faults
 simulation        the other simulations, and that debug and release builds give the same timelines
 redis             independent Redis servers
 contract          the contract that every store fulfils
+traffic           busy traffic on healthy servers, on real threads
 order             the order of waiters, and how long a lock stays free behind stopped ones
 stores            what is specific to PostgreSQL, etcd and ZooKeeper, and TLS
 process           clients that are killed, paused and forked, and the example programs
@@ -39,6 +40,7 @@ network           networks of containers'
 # selects it, and the last line selects all, so every test is in one part.
 BATCHES="load 1        binary(servers) & test(/wait::bursts|matrix::grid|stopped::thousands/)
 events      1        binary(servers) & test(/^redis::events::/)
+traffic     1        binary(servers) & test(/^contract::.*busy_traffic/)
 failovers   6        binary(servers) & test(/^soak::failover/)
 failovers   $WAITING binary(servers) & test(/on_sentinel|on_cluster|redis::topology|redis::witnesses/)
 soak-sets   $WAITING binary(servers) & test(/^soak::sets::/)

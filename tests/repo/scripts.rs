@@ -106,11 +106,25 @@ fn release_check_repeats_only_outdated_rows() {
         ON_TEST='touch uncommitted' check CHANGELOG.md
         check code.rs
     "#;
-    let all = "suite readme manual swarm failovers released scorecard-tests scorecard";
+    let all = "suite readme manual races highest swarm simulation contract traffic failovers released \
+        scorecard-tests scorecard";
     let expected = format!(
         "1 {all}\n0 manual scorecard\n1\n0 readme manual\n0 suite readme manual\n1 manual\n0 {all}\n"
     );
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
+}
+
+/// A part that was renamed would otherwise fail only at the next release.
+#[test]
+fn release_check_names_existing_parts() {
+    let script = r#"
+        export ON_TEST='echo $3 >>"$work/parts"'
+        check code.rs | cut -c 1
+        grep -vxFf "$work/known" "$work/parts"
+        echo $?
+    "#;
+    let known = r#"scripts/test --parts >"$work/known""#;
+    assert_prints(&[SANDBOX, known, RELEASE_MOCKS, script].concat(), "0\n1\n");
 }
 
 #[test]
