@@ -205,9 +205,9 @@ fn cluster_spares_the_process_of_a_stale_pid() {
     assert_prints(&[SANDBOX, script].concat(), "TERM\n");
 }
 
-/// Replaces `docker` by an engine that has Podman 4.3's gaps, and podman-compose's labels. A container is a file with its
-/// state, and a local node is a file too. Calls that match `$REFUSE` fail, and `$MADE_IN` overrides the directory in the
-/// labels. `cluster ARGUMENTS...` prints the script's status, what it did to the containers, and what is left.
+/// Replaces `docker` by an engine with the gaps of Podman 4.3 and podman-compose 1.0. A container is a file with its
+/// state, and a local node is a file too. Calls that match `$REFUSE` fail, and `$MADE_IN` is the directory in the
+/// labels. `cluster ARGUMENTS...` prints the script's status, the containers that it ended, and the states of all.
 const ENGINE_MOCKS: &str = r#"
     unset COMPOSE_PROJECT_NAME QUORUMLOCK_CLUSTER QUORUMLOCK_CLUSTER_BASE_PORT
     export QUORUMLOCK_SERVER=$work/bin/server MADE_IN=$PWD REFUSE=nothing
@@ -224,7 +224,7 @@ const ENGINE_MOCKS: &str = r#"
                 node?" inspect "*)
                     echo "$3" | sed -e "s/{{.Id}}/$node/; s/{{.State.Status}}/$(cat $node)/; s/{{[^}]*service.}}/$node/" \
                         -e "s,{{[^}]*working_dir.}},$MADE_IN,; s/{{[^}]*}}//g" ;;
-                node?" compose "*" up "* | node?" unpause "*) echo running >$node ;;
+                node?" compose -p clone "*" up "* | node?" unpause "*) echo running >$node ;;
                 node?" pause "*) echo paused >$node ;;
                 node?" kill "* | node?*" stop "*) echo exited >$node; echo "ended $node" >>"$work/log" ;;
                 node?*" rm "*) rm $node ;;
