@@ -34,6 +34,7 @@ soak-sets         the same with lock sets and semaphores
 soak-stores       the same on PostgreSQL, etcd and ZooKeeper
 load              the heaviest loads, one test at a time; needs an idle machine
 races             the regression tests of races, 20 times; keeps all cores busy
+fuzz              the targets of tests/fuzz under cargo-fuzz, ten minutes each; keeps all cores busy
 network           networks of containers'
 
 # Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
@@ -158,7 +159,7 @@ find_redis_py() {
 run_part() {
     local valkey
     case $1 in
-        lints | features | platforms | lowest | highest | release | network) ;;
+        lints | features | platforms | lowest | highest | release | fuzz | network) ;;
         manual | races) prepare standard --tests ;;
         etcd-proxy | oldest | newest) prepare standard --test servers ;;
         unit) prepare full --tests ;;
@@ -179,7 +180,7 @@ run_part() {
             doc_tests
             step "$1" run_tests "$CORES" "$(tests_of_figures)"
             ;;
-        features | lowest | highest | release) step "$1" "scripts/$1" ;;
+        features | lowest | highest | release | fuzz) step "$1" "scripts/$1" ;;
         platforms)
             step "$1" scripts/cross-check tests
             step "Windows, under Wine" scripts/cross-run windows

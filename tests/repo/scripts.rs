@@ -1,4 +1,4 @@
-//! The scripts' installer and their selection of tests, with shell functions in place of package tools and Cargo.
+//! The scripts, with mocks in place of package tools, Cargo and the container engine.
 
 use std::process::Command;
 
