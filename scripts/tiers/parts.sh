@@ -7,6 +7,7 @@ manual            the links and examples of the manual, and the tests that read 
 features          the build with each feature alone, with none and with all
 platforms         the tests compile on the oldest Rust and for macOS; a program runs under Wine and on emulated aarch64
 lowest            the build and tests with the lowest versions of the dependencies
+highest           the build and tests with the newest versions of the dependencies
 release           the steps of a release that need no account
 unit              unit tests, the public API, logs and metrics
 models            the model checks and the unit tests of the protocol
@@ -14,6 +15,7 @@ swarm             the simulation of mutual exclusion under random faults
 simulation        the other simulations, and that debug and release builds give the same timelines
 redis             independent Redis servers
 contract          the contract that every store fulfils
+traffic           busy traffic on healthy servers, on real threads
 order             the order of waiters, and how long a lock stays free behind stopped ones
 stores            what is specific to PostgreSQL, etcd and ZooKeeper, and TLS
 process           clients that are killed, paused and forked, and the example programs
@@ -32,12 +34,14 @@ soak-sets         the same with lock sets and semaphores
 soak-stores       the same on PostgreSQL, etcd and ZooKeeper
 load              the heaviest loads, one test at a time; needs an idle machine
 races             the regression tests of races, 20 times; keeps all cores busy
+fuzz              the targets of tests/fuzz under cargo-fuzz, ten minutes each; keeps all cores busy
 network           networks of containers'
 
 # Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
 # selects it, and the last line selects all, so every test is in one part.
 BATCHES="load 1        binary(servers) & test(/wait::bursts|matrix::grid|stopped::thousands/)
 events      1        binary(servers) & test(/^redis::events::/)
+traffic     1        binary(servers) & test(/^contract::.*busy_traffic/)
 failovers   6        binary(servers) & test(/^soak::failover/)
 failovers   $WAITING binary(servers) & test(/on_sentinel|on_cluster|redis::topology|redis::witnesses/)
 soak-sets   $WAITING binary(servers) & test(/^soak::sets::/)
@@ -155,7 +159,7 @@ find_redis_py() {
 run_part() {
     local valkey
     case $1 in
-        lints | features | platforms | lowest | release | network) ;;
+        lints | features | platforms | lowest | highest | release | fuzz | network) ;;
         manual | races) prepare standard --tests ;;
         etcd-proxy | oldest | newest) prepare standard --test servers ;;
         unit) prepare full --tests ;;
@@ -176,7 +180,7 @@ run_part() {
             doc_tests
             step "$1" run_tests "$CORES" "$(tests_of_figures)"
             ;;
-        features | lowest | release) step "$1" "scripts/$1" ;;
+        features | lowest | highest | release | fuzz) step "$1" "scripts/$1" ;;
         platforms)
             step "$1" scripts/cross-check tests
             step "Windows, under Wine" scripts/cross-run windows
