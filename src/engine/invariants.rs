@@ -42,8 +42,10 @@ impl Engine {
             ),
             State::Waiting(_) | State::Acquiring(_) | State::Held(_) => {}
         }
+        // The expiry of an unused `Waiting` is left out. A reader's release can create one in a main entry that is in
+        // use, and that entry's next transition sets the timer.
         require(
-            self.has_timer(Due::Lock(id), entry.next_due()),
+            self.has_timer(Due::Lock(id), entry.state_due()),
             "each lease, round and sleep has a timer",
         );
     }

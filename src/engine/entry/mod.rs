@@ -84,14 +84,18 @@ impl LockEntry {
 
     /// When the entry next needs a timer.
     pub(super) fn next_due(&self) -> Instant {
-        let state = match &self.state {
+        let waiting = self.waiting.as_ref().map(|it| it.next_due());
+        self.state_due().min(waiting.unwrap_or(Instant::FAR))
+    }
+
+    /// When the entry's sleep, round or lease next needs a timer.
+    pub(super) fn state_due(&self) -> Instant {
+        match &self.state {
             State::Free | State::Ready(_) => Instant::FAR,
             State::Waiting(sleep) => sleep.until,
             State::Acquiring(round) => round.next_due(),
             State::Held(lease) => lease.next_due(),
-        };
-        let waiting = self.waiting.as_ref().map(|it| it.next_due());
-        state.min(waiting.unwrap_or(Instant::FAR))
+        }
     }
 
     /// Whether the entry can be removed. An entry with a [`Waiting`] stays until that state expires, because its
