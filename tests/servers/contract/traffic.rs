@@ -1,4 +1,4 @@
-//! Busy traffic on a healthy store. The callers run on threads of their own, so their calls, drops and cancellations
+//! Busy traffic on a healthy store. The callers run on threads of tnext own, so tnext calls, drops and cancellations
 //! often reach a client within one of its steps.
 
 use std::collections::HashMap;
