@@ -90,20 +90,16 @@ fn names_after<'a>(value: &'a str, separator: &'a str) -> impl Iterator<Item = &
 /// Finds the escapes of a JSON encoder, which remain unless the whole node list is a valid array. After an escaped `&`,
 /// all further parameters would become part of one value.
 ///
-/// A backslash in a password stands for itself. So the login is not searched, and a password parameter only for an
-/// escaped `&` that another parameter follows.
+/// A backslash in a password, a user name or a file's path stands for itself. So the login is not searched, and a
+/// parameter's value only for an escaped `&` that another parameter follows.
 fn json_escape(text: &str) -> Option<ConfigError> {
     let text = text.to_ascii_lowercase();
     let (place, mut pairs) = place_and_pairs(&text);
     let is_escaped = |part: &str| part.contains(r"\u00") || part.contains(r":\/");
     let has_escape = |pair: &str| {
         let (name, value) = split_pair(pair);
-        if is_any_password(pair) && !is_escaped(name) {
-            let value = value.replace(JSON_EQUALS, "=");
-            names_after(&value, JSON_AMPERSAND).next().is_some()
-        } else {
-            is_escaped(pair)
-        }
+        let value = value.replace(JSON_EQUALS, "=");
+        is_escaped(name) || names_after(&value, JSON_AMPERSAND).next().is_some()
     };
     (is_escaped(&place) || pairs.any(has_escape)).then(|| {
         let problem = r"has a JSON escape such as \u0026, which is decoded only in a valid JSON array";

@@ -408,6 +408,8 @@ fn backslashes_and_separators_inside_values_are_accepted() {
             ("redis://a?client_name=app=x,env=y;z?", "redis://a"),
             ("redis://a?client_name=x;db%3D3?db%3D3", "redis://a"),
             (r"rediss://a?ca_file=C:\users\u2024\ca.pem", "rediss://a"),
+            (r"rediss://a?ca_file=C:\Users\u00123\ca.pem", "rediss://a"),
+            (r"redis://a?user=CORP\u001234&pass=x", "redis://a"),
             (r"postgres://u:p?q\u0026r=s@a/app", "postgres://a/app"),
             (
                 "postgres://a/app?application_name=x;host=web1",
