@@ -246,6 +246,22 @@ async fn guard_keeps_its_minimum_if_any_tick_is_due() {
 }
 
 #[tokio::test]
+async fn skip_takes_no_minimum_from_earlier_work() {
+    let client = Client::in_memory(3);
+    let job = client.lock("report").at_least(HOUR / 100).once_per(HOUR);
+    let quorumlock::JobStart::Due(guard, run) = job.start().await.unwrap() else {
+        panic!("the first tick is due");
+    };
+    run.finish().await.unwrap();
+    assert!(job.begin(&guard).await.unwrap().is_none());
+    assert!(!guard.minimum_left().is_zero());
+    guard.keep_at_least(HOUR / 200).await.unwrap();
+    assert!(job.begin(&guard).await.unwrap().is_none());
+    drop(guard);
+    assert!(client.lock("report").try_acquire().await.is_err());
+}
+
+#[tokio::test]
 async fn wait_until_free_reports_its_limit() {
     let wait = Duration::from_millis(20);
     let lock = Client::in_memory(3).lock("job");

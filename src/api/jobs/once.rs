@@ -345,7 +345,10 @@ impl Job {
         let decided =
             guard.before_work(self.decide(&guard), |decided| matches!(decided, Ok(Ok(_))));
         match decided.await? {
-            Ok(run) => Ok(JobStart::Due(guard, Box::new(run))),
+            Ok(run) => {
+                guard.on_tick_decided(true);
+                Ok(JobStart::Due(guard, Box::new(run)))
+            }
             Err(skip) => {
                 // A release that fails only makes other hosts wait longer.
                 let _ = guard.release().await;
@@ -414,8 +417,8 @@ impl Job {
     /// Like [`Job::start`], for callers that have acquired the lock themselves. Returns `None`
     /// if the tick is done. Otherwise do the work, and call [`JobRun::finish`] if it succeeds.
     ///
-    /// A guard under which every tick was skipped does not keep its [minimum](Lock::at_least). To keep the lock for other
-    /// work, call [`Guard::keep_at_least`] afterwards.
+    /// A guard under which every tick was skipped does not keep its [`Lock::at_least`]. To keep the lock for other work,
+    /// call [`Guard::keep_at_least`].
     ///
     /// # Errors
     /// As for [`Job::run`]. A guard of another lock is [`AcquireError::Invalid`].
