@@ -127,7 +127,7 @@ impl Hub {
             .for_each(|node| node.set_activity(activity));
         self.report_releases(now);
         self.engine.publish_health(now);
-        #[cfg(debug_assertions)]
+        #[cfg(all(debug_assertions, feature = "test-util"))]
         self.engine.check_invariants();
         !self.engine.is_over() || self.lingers(now)
     }

@@ -1,4 +1,5 @@
-//! The facts on which the transitions rely. Debug builds check them after each step of the client.
+//! The facts on which the transitions rely. Debug builds with the feature `test-util`, which all our tests have, check
+//! them after each step of the client.
 //!
 //! Once a step has ended, only a timer, a reply or the scheduler moves a lock on. If a transition has arranged for none
 //! of them, the symptom comes much later and only with more callers: a try blocks, or two sets deadlock. The check finds
@@ -10,7 +11,7 @@ use super::id::{LockId, WaiterId};
 use super::{Engine, broken};
 use crate::clock::Instant;
 
-/// The check takes quadratic time, and applications' debug builds run it too. So it skips a step at which the client
+/// The check takes quadratic time, and applications' tests may run it too. So it skips a step at which the client
 /// has more callers or more entries than this.
 const MOST_CHECKED: usize = 64;
 

@@ -36,7 +36,7 @@ impl<K: Ord> Timers<K> {
     }
 
     /// Whether a timer for `key` fires at `moment` or earlier. This takes linear time.
-    #[cfg(debug_assertions)]
+    #[cfg(all(debug_assertions, feature = "test-util"))]
     pub(super) fn fires_by(&self, moment: Instant, key: &K) -> bool {
         let mut timers = self.heap.iter();
         timers.any(|Reverse((at, other))| other == key && *at <= moment)

@@ -173,7 +173,7 @@ impl Scene {
         }
         self.engine.handle_timeout(now);
         self.engine.begin(now);
-        #[cfg(debug_assertions)]
+        #[cfg(all(debug_assertions, feature = "test-util"))]
         self.engine.check_invariants();
         self.engine.on_sent();
     }
