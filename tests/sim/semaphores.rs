@@ -9,7 +9,7 @@ use futures::future::select;
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{AcquireError, Client, Guard, Lock, Loss};
 
-use crate::common::{connected, finish, ms, process, run, served, world};
+use crate::common::{connected, finish, ms, process, run, served, set_round_trip, world};
 use crate::sets::Book;
 
 const TTL: Duration = ms(2_000);
@@ -341,6 +341,23 @@ fn each_waiter_has_its_own_max_hold() {
             "{held:?} of {max_hold:?}"
         );
     }
+}
+
+/// The first caller's limit ends before a round does. The second caller's limit is of the same magnitude.
+#[test]
+fn short_max_hold_fails_no_other_waiter() {
+    let world = world(3);
+    let (here, there) = (process(&world, TTL), process(&world, TTL));
+    let guard = take(&world, &there, 1).unwrap();
+    set_round_trip(&world, ms(80));
+    let [_, second] = [70, 130].map(|max_hold| {
+        let permit = here.1.semaphore(NAME, 1).max_hold(ms(max_hold));
+        let task = world.spawn(here.0, async move { permit.acquire().await.map(drop) });
+        run(&world, ms(500));
+        task
+    });
+    drop(guard);
+    finish(&world, &second, 20 * TTL).unwrap();
 }
 
 /// A task that is stuck before it has seen its grant must not keep the permit for ever.

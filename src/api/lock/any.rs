@@ -159,9 +159,16 @@ impl Request {
 ///
 /// The values of `max_hold` may differ by less than a factor of two. Until a caller is polled, its grant has the value of
 /// the caller that began the queue. That value must neither end the grant at once, nor let a stuck caller keep it for long.
-fn search_key(overrides: &Overrides) -> (Overrides, Option<u32>) {
+/// So a value that may not outlast the round is shared only with its equals.
+fn search_key(pool: &Pool, overrides: &Overrides) -> (Overrides, Option<u32>) {
     let mut others = *overrides;
-    let max_hold = others.max_hold.take();
+    let max_hold = others.max_hold.take_if(|max_hold| {
+        let terms = pool
+            .parts
+            .first()
+            .and_then(|part| part.core.terms.as_ref().ok());
+        terms.is_some_and(|terms| *max_hold / 2 >= terms.timing.node_timeout())
+    });
     let magnitude = max_hold.and_then(|max_hold| max_hold.as_nanos().checked_ilog2());
     (others, magnitude)
 }
@@ -188,7 +195,7 @@ struct SharedSearch {
 
 impl Search {
     fn of(pool: &Arc<Pool>, overrides: &Overrides, engine: &Handle) -> Self {
-        let key = search_key(overrides);
+        let key = search_key(pool, overrides);
         let new = || SharedSearch {
             pool: Arc::clone(pool),
             key,
