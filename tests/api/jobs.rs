@@ -252,7 +252,7 @@ async fn skip_takes_no_minimum_from_earlier_work() {
     let quorumlock::JobStart::Due(guard, run) = job.start().await.unwrap() else {
         panic!("the first tick is due");
     };
-    run.finish().await.unwrap();
+    run.finish(&guard).await.unwrap();
     assert!(job.begin(&guard).await.unwrap().is_none());
     assert!(!guard.minimum_left().is_zero());
     guard.keep_at_least(HOUR / 200).await.unwrap();
