@@ -1,4 +1,4 @@
-//! Busy traffic on a healthy store. The callers run on threads of tnext own, so tnext calls, drops and cancellations
+//! Busy traffic on a healthy store. The callers run on threads of their own, so their calls, drops and cancellations
 //! often reach a client within one of its steps.
 
 use std::collections::HashMap;
@@ -238,8 +238,8 @@ impl Traffic {
             Ending::Release => guard.release().await.expect("held to the end"),
             Ending::Ticket if guard.resources().len() == 1 => {
                 let ticket = guard.detach().await.expect("it is held");
-                let heir = &self.clients[(client + 1) % self.clients.len()];
-                drop(heir.attach(&ticket).await.expect("a valid ticket"));
+                let next = &self.clients[(client + 1) % self.clients.len()];
+                drop(next.attach(&ticket).await.expect("a valid ticket"));
             }
             _ => drop(guard),
         }

@@ -46,7 +46,10 @@ const PROGRAMS_PER_STALEMATE: u64 = 1_000;
 /// three nodes has no vote. The reader keeps its keys on that node and another one, and the writer's intent blocks it on
 /// the third, for up to `node_timeout` (P34). A third caller is refused meanwhile. The protocol lists that refusal, but
 /// the judge excuses it only if the winner is on its last try.
-const SLOW_CONTESTS: [u64; 2] = [17_985_892_449_345_781_755, 5_622_442_711_508_814_955];
+const SLOW_CONTESTS: [(u64, Violation); 2] = [
+    (17_985_892_449_345_781_755, Violation::FreeButRefused),
+    (5_622_442_711_508_814_955, Violation::NoFirstTry),
+];
 
 /// Runs one program, and counts it in `stalemates` if a contest has no winner.
 fn check(dice: &World, stalemates: &AtomicU64) -> Result<Tally, String> {
@@ -54,7 +57,8 @@ fn check(dice: &World, stalemates: &AtomicU64) -> Result<Tally, String> {
     let Some((violation, call)) = case.verdict() else {
         return Ok(Tally::default());
     };
-    let is_stalemate = violation == Violation::NoWinner || SLOW_CONTESTS.contains(&case.seed);
+    let is_stalemate =
+        violation == Violation::NoWinner || SLOW_CONTESTS.contains(&(case.seed, violation));
     if is_stalemate && !seeds::is_replay() {
         println!("no winner: {call}");
         stalemates.fetch_add(1, Relaxed);
