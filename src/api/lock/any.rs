@@ -163,10 +163,8 @@ impl Request {
 fn search_key(pool: &Pool, overrides: &Overrides) -> (Overrides, Option<u32>) {
     let mut others = *overrides;
     let max_hold = others.max_hold.take_if(|max_hold| {
-        let terms = pool
-            .parts
-            .first()
-            .and_then(|part| part.core.terms.as_ref().ok());
+        let first = pool.parts.first();
+        let terms = first.and_then(|part| part.terms(&part.overrides_or(overrides)).ok());
         terms.is_some_and(|terms| *max_hold / 2 >= terms.timing.node_timeout())
     });
     let magnitude = max_hold.and_then(|max_hold| max_hold.as_nanos().checked_ilog2());
