@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
-use super::encoding::digits;
+use super::encoding::{digits, pattern};
 use super::errors::{acl_pattern, fault};
 use super::identity::Info;
 use super::pipeline::Pipeline;
@@ -325,19 +325,6 @@ fn unread(fault: Fault) -> KeyState {
         FaultKind::NotALock => KeyState::Foreign,
         _ => KeyState::Failed(fault),
     }
-}
-
-/// Builds the glob pattern for keys that begin with the literal `start`, followed by the glob pattern `rest`.
-pub(super) fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
-    let mut pattern = Vec::with_capacity(start.len() + 2);
-    for &byte in start {
-        if b"*?[]\\".contains(&byte) {
-            pattern.push(b'\\');
-        }
-        pattern.push(byte);
-    }
-    pattern.extend_from_slice(rest);
-    pattern
 }
 
 impl NodeReport {

@@ -69,6 +69,19 @@ pub(super) fn digits(number: u64) -> SmallVec<[u8; 20]> {
     SmallVec::from_slice(itoa::Buffer::new().format(number).as_bytes())
 }
 
+/// Builds the glob pattern for keys that begin with the literal `start`, followed by the glob pattern `rest`.
+pub(super) fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::with_capacity(start.len() + 2);
+    for &byte in start {
+        if b"*?[]\\".contains(&byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(byte);
+    }
+    pattern.extend_from_slice(rest);
+    pattern
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;

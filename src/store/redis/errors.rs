@@ -3,7 +3,7 @@
 
 use redis::{ServerError, Value};
 
-use super::admin::pattern;
+use super::encoding::pattern;
 use super::redaction::quote;
 use crate::proto::{Cause, Fault, FaultKind, Locator};
 
