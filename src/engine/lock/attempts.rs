@@ -10,7 +10,7 @@ use crate::clock::Instant;
 use crate::engine::common::Due;
 use crate::engine::entry::{PendingRound, State};
 use crate::engine::id::WaiterId;
-use crate::engine::waiters::{Position, Waiter};
+use crate::engine::waiters::Waiter;
 use crate::quorum::Next;
 
 impl LockContext<'_> {
@@ -62,7 +62,7 @@ impl LockContext<'_> {
             .iter(waiters)
             .find(|&id| waiters.get(id).is_some_and(has_asked));
         if let Some(asker) = asker.and_then(|id| queue.remove(id, waiters)) {
-            self.enqueue(asker, Position::Front);
+            self.enqueue_first(asker, now);
         }
     }
 
@@ -71,15 +71,6 @@ impl LockContext<'_> {
         let waiter = self.common.waiters.get_mut(id);
         if let Some(at) = waiter.and_then(Waiter::take_attempt_timer) {
             self.common.timers.set(at, Due::Waiter(id));
-        }
-    }
-
-    /// Called before the first caller is overtaken. If it is waiting for a round to count its attempt, that round will
-    /// now belong to another caller, so a timer has to count it.
-    pub(super) fn on_first_overtaken(&mut self) {
-        let at = self.first_waiter().and_then(Waiter::next_attempt);
-        if let (Some(first), Some(at)) = (self.entry.queue.first(), at) {
-            self.common.timers.set(at, Due::Waiter(first));
         }
     }
 }

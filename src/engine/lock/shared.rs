@@ -117,7 +117,7 @@ impl LockContext<'_> {
         if matches!(self.entry.state, State::Free)
             || self.entry.sleep().is_some_and(|sleep| !sleep.listens())
         {
-            self.enqueue(reader, Position::Front);
+            self.enqueue_first(reader, now);
             return self.on_refused(refusal, now);
         }
         // Another caller is being served, so the reader cannot retry yet. It only remains to decide whether the reader

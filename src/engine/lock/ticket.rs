@@ -15,7 +15,7 @@ use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{ReleaseReply, Secret};
 use crate::engine::entry::{Lease, Refusal, ReleaseRound, State};
-use crate::engine::waiters::{Position, Unqueued};
+use crate::engine::waiters::Unqueued;
 use crate::engine::wake::{answer, drop_reply};
 use crate::error::Loss;
 use crate::proto::OwnerToken;
@@ -84,13 +84,9 @@ impl LockContext<'_> {
         }
     }
 
-    /// Queues a caller with a ticket ahead of all other callers. If the caller that was first is past its deadline, as
-    /// a single try is, it is marked overdue so that it is still answered after the next round.
+    /// Queues a caller with a ticket ahead of all other callers.
     pub(super) fn enqueue_ticket(&mut self, waiter: Unqueued, now: Instant) {
-        if self.first_is(|first| first.deadline <= now) {
-            self.entry.overdue.extend(self.entry.queue.first());
-        }
-        self.enqueue(waiter, Position::Front);
+        self.enqueue_first(waiter, now);
         if matches!(self.entry.state, State::Ready(_)) {
             self.schedule_attachment(now);
         }

@@ -537,3 +537,32 @@ fn readers_try_is_not_delayed_by_a_waiting_reader() {
     scene.engine.on_sent();
     assert!(outcome.try_recv().unwrap().err().unwrap().is_contended());
 }
+
+/// A try that finds the main entry free is first in the queue without being overdue.
+#[test]
+fn try_is_answered_when_a_refused_reader_overtakes_it() {
+    let mut scene = Scene::new();
+    let (mut early, _late) = (scene.share(Wait::Forever), scene.share(Wait::Forever));
+    scene.step();
+    let readers = scene.requests();
+    scene.answer(&readers[..3], took);
+    drop(won(&mut early));
+    scene.step();
+    scene.serve(took);
+    // The try's vote is split just before its timeout, so it pauses for a rematch.
+    let mut writer = scene.acquire(Wait::For(ms(0)));
+    let round = scene.requests();
+    scene.after(ms(45));
+    scene.answer(&round, |node, op| match node {
+        0 => took(node, op),
+        _ => Reply::Held {
+            contender: Some(crate::proto::Owner::Holder(u32::MAX - node as u32)),
+            left: Some(ms(700)),
+        },
+    });
+    assert_eq!(kinds(&scene.requests()), "L");
+    assert!(writer.try_recv().is_err(), "the try awaits its rematch");
+    scene.answer(&readers[3..], held_for(ms(700)));
+    let answer = writer.try_recv().expect("an answer");
+    assert!(answer.err().unwrap().is_contended());
+}
