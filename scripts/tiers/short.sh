@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The short run, which needs only Rust and a Redis server. It names whole modules, so that new tests join it.
 
-# Prints a pattern for the tests that are marked for the standard tier. The short run shares its build with the complete
-# run, and that build does not ignore them.
+# Prints a pattern for the tests that are marked for the standard tier. The short run builds with all features, and
+# that build does not ignore them.
 standard_tests() {
     find src crates tests -name target -prune -o -name '*.rs' -exec \
         sed -n '/support::tier(standard/,/fn /s/.*fn \([a-z0-9_]*\).*/::\1$/p' {} + | paste -sd '|' -
@@ -13,6 +13,8 @@ short_tier() {
     standard=$(standard_tests)
     QUORUMLOCK_SERVER=$(find_server) || without "the tests on real nodes ($(server_install_command))"
     export QUORUMLOCK_SERVER
+    # Debug data and incremental compilation would only lengthen the first build.
+    export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-none} CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
     build --lib --bins --test={sim,servers,cli}
     EXCEPT=$standard step "unit tests" run_in_process "$CORES" "--lib --bins" .
     doc_tests
