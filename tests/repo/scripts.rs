@@ -114,6 +114,19 @@ fn release_check_repeats_only_outdated_rows() {
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
 }
 
+#[test]
+fn release_check_runs_named_rows_but_judges_all() {
+    let script = r#"
+        git add -A && git commit -qm start
+        for rows in 'swarm nonsense' 'swarm suite' ''; do
+            scripts/release-check $rows >"$work/log" 2>&1
+            echo $? $(sed -n 's/^==== //p' "$work/log" | head -n 4)
+        done
+    "#;
+    let expected = "2\n1 swarm suite\n0 readme manual races highest\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
 /// A part that was renamed would otherwise fail only at the next release.
 #[test]
 fn release_check_names_existing_parts() {
