@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use support::Postgres;
 use support::helpers::*;
 
@@ -78,7 +78,7 @@ fn one_of_many_forced_releases_finds_the_holder() {
         let _guard = take(&client, "job").await;
         let force = async |_| client.force_release("job").await.unwrap().deleted;
         // The check keeps the connection busy, so that the releases share a batch.
-        let (_, deleted) = tokio::join!(biased; client.check(), join_all((0..20).map(force)));
+        let (_, deleted) = join(client.check(), join_all((0..20).map(force))).await;
         assert_eq!(deleted.iter().sum::<usize>(), 1);
     });
 }
