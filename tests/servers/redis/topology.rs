@@ -714,6 +714,9 @@ async fn assert_holder_follows_its_address(old: &Server, new: &Server, once_held
         .get(key("job"))
         .is_some()));
     new.probe().command(&["REPLICAOF", "NO", "ONE"]);
+    // A primary that is short of CPU can serve the holder before it reads that its replica has disconnected.
+    let has_left = || old.probe().info("replication")["connected_slaves"] == "0";
+    assert!(support::eventually(WAIT, has_left));
     leads_to.store(new.port(), SeqCst);
 
     assert!(
