@@ -297,6 +297,13 @@ impl Hub {
             .min()
     }
 
+    /// How many locks and requests the client keeps in memory.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn retained(&self) -> usize {
+        let requests: usize = self.nodes.iter().map(Connection::retained).sum();
+        self.engine.retained() + requests
+    }
+
     /// The next message for the log.
     pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
         for (node, connection) in self.nodes.iter_mut().enumerate() {

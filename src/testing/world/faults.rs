@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::super::faults::{Reset, Restart};
+use super::super::network::Path;
 use super::super::{Node, server};
 use super::{Dial, ProcessId, World};
 use crate::clock::Instant;
@@ -128,6 +129,17 @@ impl Server {
     #[must_use]
     pub fn cpu_time(&self) -> Duration {
         self.act("", |server, _| server.cpu_time)
+    }
+
+    /// For how long the oldest request of an open connection has been waiting at the server.
+    #[must_use]
+    pub fn lag(&self) -> Duration {
+        self.act("", |server, now| {
+            let open = server.conns.values().filter(|conn| !conn.client_left);
+            let oldest = open.filter_map(|conn| conn.to_server.first(Path::Open));
+            let waits = oldest.map(|packet| now.since(packet.arrives));
+            waits.max().unwrap_or_default()
+        })
     }
 
     /// Sets whether the server reports a replica that is in sync.

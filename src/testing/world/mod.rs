@@ -313,6 +313,13 @@ impl World {
         most.max().unwrap_or(0)
     }
 
+    /// How many locks and requests all clients keep in memory.
+    #[must_use]
+    pub fn retained(&self) -> usize {
+        let processes = self.0.processes.borrow();
+        processes.iter().map(Process::retained).sum()
+    }
+
     /// How many tasks there are, in all processes and outside of them.
     #[must_use]
     pub fn tasks(&self) -> usize {

@@ -105,6 +105,11 @@ impl Process {
         true
     }
 
+    pub(super) fn retained(&self) -> usize {
+        let hubs = self.running.iter().map(|running| &running.hub);
+        hubs.map(Hub::retained).sum()
+    }
+
     /// Registers `waker` for the next command or packet. Only empty channels are polled, so nothing is consumed.
     pub(super) fn wait(&mut self, waker: &Waker) {
         let context = &mut Context::from_waker(waker);

@@ -1,0 +1,103 @@
+//! A slow or distant node is still a reserve: when other nodes fail, it keeps the held locks alive.
+
+use std::rc::Rc;
+
+use quorumlock::testing::world::{Server, World};
+
+use super::faults::{Fault, Place};
+use super::loads::{Load, Service};
+use crate::common::{connected, ms, run};
+
+/// About the commands a second that [`Load::FreeNames`] sends a node.
+const DEMAND: f64 = 90.0;
+
+/// How many locks are taken in the seconds before the other nodes fail.
+const YOUNG_LOCKS: usize = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rivals {
+    None,
+    /// Two other clients try for each young lock about once a second.
+    Try,
+    /// They wait for it.
+    Wait,
+}
+
+/// Lets `fault` last for `seconds`, then fails the other nodes, and returns the locks that are lost within two TTLs.
+fn losses(
+    (place, fault): (Place, Fault),
+    rivals: Rivals,
+    seconds: u64,
+    fail: fn(&Server),
+) -> Vec<String> {
+    let world = place.world(seconds);
+    let service = Service::start(&world, Load::FreeNames);
+    let others = [(); 2].map(|()| connected(&world, world.cluster().config()));
+    for node in place.faulty() {
+        fault.apply(&world.server(node), 0, DEMAND);
+    }
+    run(&world, ms(1_000 * seconds) - ms(400) * YOUNG_LOCKS as u32);
+    for index in 0..YOUNG_LOCKS {
+        let name = format!("young:{index}");
+        service.hold(name.clone());
+        run(&world, ms(400));
+        for (process, client) in others.iter().filter(|_| rivals != Rivals::None) {
+            let wait = ms(if rivals == Rivals::Wait { 60_000 } else { 0 });
+            let (lock, clock) = (client.lock(&name).wait(wait), world.clone());
+            drop(world.spawn(*process, async move {
+                while lock.acquire().await.is_err() {
+                    clock.sleep(clock.span(ms(500), ms(1_500))).await;
+                }
+            }));
+        }
+    }
+    place.others().for_each(|node| fail(&world.server(node)));
+    run(&world, ms(20_000));
+    end(&world, &service)
+}
+
+fn end(world: &World, service: &Rc<Service>) -> Vec<String> {
+    let lost = service.lost.take();
+    world.end();
+    lost
+}
+
+fn assert_none_lost(scene: (Place, Fault), rivals: Rivals, moments: &[u64]) {
+    let kill: fn(&Server) = |server| server.kill();
+    for (how, fail) in [("die", kill), ("hang", |server| server.hang())] {
+        for &seconds in moments {
+            let lost = losses(scene, rivals, seconds, fail);
+            assert!(
+                lost.is_empty(),
+                "{scene:?}, rivals: {rivals:?}, the others {how} after {seconds} s: {lost:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn slow_node_keeps_locks_when_others_fail() {
+    let scene = (Place::OneOfFive, Fault::Slow(0.5));
+    assert_none_lost(scene, Rivals::None, &[40]);
+}
+
+/// The moments cover the time before the window closes, the first backlog, and the steady state.
+#[support::tier(standard, "sweeps the moment of the failure")]
+#[test]
+fn slow_node_keeps_locks_beside_rivals() {
+    let moments = support::pick(&[4, 7, 30][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
+    for place in [Place::OneOfFive, Place::TwoOfFive, Place::OneOfThree] {
+        for rivals in [Rivals::Try, Rivals::Wait] {
+            assert_none_lost((place, Fault::Slow(0.7)), rivals, moments);
+        }
+    }
+}
+
+#[support::tier(standard, "sweeps the distance")]
+#[test]
+fn distant_node_keeps_locks_beside_rivals() {
+    for millis in [400, 1_200, 2_400] {
+        let scene = (Place::OneOfThree, Fault::Distant(millis));
+        assert_none_lost(scene, Rivals::Try, &[20]);
+    }
+}
