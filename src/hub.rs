@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
 use crate::connection::{Activity, Connection, Settings};
-use crate::engine::{Command, Engine, EngineConfig, LogEvent, Random};
+use crate::engine::{Admission, Command, Engine, EngineConfig, LogEvent, Random};
 use crate::proto::Event;
-use crate::quorum::Quorum;
+use crate::quorum::{NodeSet, Quorum};
 
 /// A timer that is handled this late shows that the process was paused.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -259,19 +259,74 @@ impl Hub {
     /// Passes the engine's requests to the connections, and their events to the engine, until both queues are empty.
     fn exchange(&mut self, now: Instant) {
         loop {
-            while let Some((node, request)) = self.engine.poll_request() {
-                #[cfg(feature = "metrics")]
-                {
-                    self.asked[node] += 1;
-                }
-                self.nodes[node].request(request, now);
-            }
+            self.pass_requests(now);
             let events: usize = (0..self.nodes.len()).map(|node| self.hear(node, now)).sum();
             self.engine.awaits_probes = self.awaits_probes();
-            if events == 0 && !self.engine.begin(now) {
+            let has_sent = self.apply_windows(now);
+            if events == 0 && !has_sent && !self.engine.begin(now) {
                 return;
             }
         }
+    }
+
+    fn pass_requests(&mut self, now: Instant) {
+        while let Some((node, request)) = self.engine.poll_request() {
+            #[cfg(feature = "metrics")]
+            {
+                self.asked[node] += 1;
+            }
+            self.nodes[node].request(request, now);
+        }
+    }
+
+    /// Applies the windows of the nodes that are far behind (P41). Returns whether that has sent anything.
+    fn apply_windows(&mut self, now: Instant) -> bool {
+        self.engine.admission = Admission::Unlimited;
+        let is_open = |node: &Connection| node.window_rank().is_none();
+        if self.nodes.iter().all(is_open) && !self.engine.has_skipped_leases() {
+            return false;
+        }
+        let (mut spare, mut full, mut has_sent) = (NodeSet::EMPTY, NodeSet::EMPTY, false);
+        let rank = |index: usize| Some((self.nodes[index].window_rank()?, index));
+        let mut behind: Vec<_> = (0..self.nodes.len()).filter_map(rank).collect();
+        behind.sort_unstable();
+        for &(_, index) in &behind {
+            spare.insert(index);
+            if !self.engine.can_do_without(spare, now) {
+                spare.remove(index);
+            }
+        }
+        for index in 0..self.nodes.len() {
+            has_sent |= self.send_skipped(index, spare.contains(index), now);
+            if self.nodes[index].is_full() {
+                full.insert(index);
+            }
+        }
+        // Without a healthy quorum no room may ever come, and only rounds show that a failing node has recovered.
+        if spare.len() < behind.len() && self.engine.can_do_without(NodeSet::EMPTY, now) {
+            self.engine.admission = if self.engine.can_do_without(full, now) {
+                Admission::OneRound
+            } else {
+                Admission::NoRound
+            };
+        }
+        has_sent
+    }
+
+    /// Gives the room in a node's window to the held locks that it has skipped, ahead of new requests.
+    fn send_skipped(&mut self, index: usize, is_spare: bool, now: Instant) -> bool {
+        let waiting = self.engine.skipped_leases(index);
+        self.nodes[index].set_window_use(is_spare, waiting);
+        if waiting == 0 || !self.nodes[index].has_room() {
+            return false;
+        }
+        // The room that was kept for them is theirs now.
+        self.nodes[index].set_window_use(is_spare, 0);
+        while self.nodes[index].has_room() && self.engine.send_skipped(index, now) {
+            self.pass_requests(now);
+        }
+        self.nodes[index].set_window_use(is_spare, self.engine.skipped_leases(index));
+        true
     }
 
     /// Whether a quorum depends on nodes that wait for a probe. A round that began now would spend its time on that.

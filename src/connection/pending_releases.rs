@@ -32,7 +32,13 @@ pub(super) struct PendingReleases {
     next_trial: Option<Instant>,
     /// The latest due time of a release whose caller has no reply yet. The queue is not held back up to there.
     awaited_until: Instant,
+    /// How many releases were left when the expired ones were last dropped, and how many were queued since.
+    kept: usize,
+    pushed: usize,
 }
+
+/// The expired releases are dropped when the queue may have doubled, and has at least this many new ones.
+const EXPIRE_SLACK: usize = 256;
 
 /// The bounds of the time for which a late grant is expected. Linux retransmits at least every two minutes.
 const LATE_GRANT_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
@@ -51,6 +57,10 @@ impl PendingReleases {
     /// Queues a release that was not sent, or whose outcome is unknown.
     pub(super) fn push(&mut self, release: PendingRelease, now: Instant) {
         self.schedule(release, now.after(RETRY_DELAY));
+        self.pushed += 1;
+        if self.pushed > self.kept.max(EXPIRE_SLACK) {
+            self.expire(now);
+        }
     }
 
     /// The node has answered a release with a transient error.
@@ -222,16 +232,17 @@ impl PendingReleases {
         Some(Vec::from_iter(trial))
     }
 
-    /// Drops releases whose keys have expired, so that a node which never returns costs no memory. Leases differ
-    /// in length, so an expired release may be anywhere in the queue.
+    /// Drops releases whose keys have expired, so that a node which never returns or never catches up costs no memory.
+    /// Leases differ in length, so an expired release may be anywhere in the queue.
     pub(super) fn expire(&mut self, now: Instant) {
         self.by_key.retain(|_, (_, releases)| {
-            releases.retain(|release| release.until > now);
+            releases.retain(|release| release.until > now || release.id.is_some());
             !releases.is_empty()
         });
         if self.queue.len() > self.by_key.len() {
             self.queue.retain(|_, key| self.by_key.contains_key(key));
         }
+        (self.kept, self.pushed) = (self.all().count(), 0);
     }
 
     /// Takes the ids of the requests that still wait for a reply. The releases stay pending.

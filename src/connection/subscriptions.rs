@@ -20,6 +20,9 @@ struct Subscription {
     subscribers: u32,
     /// Whether the server has confirmed the subscription on the current connection.
     is_confirmed: bool,
+    /// Whether no change of the key was waiting when the subscription began. If the subscription ends before it is sent,
+    /// the server then needs neither change.
+    is_new: bool,
 }
 
 impl Subscriptions {
@@ -28,7 +31,7 @@ impl Subscriptions {
         let subscription = self.wanted.entry(Arc::clone(&key)).or_default();
         subscription.subscribers += 1;
         if subscription.subscribers == 1 && self.live {
-            self.changed.insert(key);
+            subscription.is_new = self.changed.insert(key);
         }
         subscription.is_confirmed
     }
@@ -39,8 +42,9 @@ impl Subscriptions {
         };
         subscription.subscribers -= 1;
         if subscription.subscribers == 0 {
+            let is_unsent = subscription.is_new && self.changed.remove(&key);
             self.wanted.remove(&key);
-            if self.live {
+            if self.live && !is_unsent {
                 self.changed.insert(key);
             }
         }

@@ -118,6 +118,7 @@ impl Connection {
         self.dialler.candidates.clear();
         self.servers.strangers.clear();
         self.liveness.on_disconnected();
+        self.window.on_disconnected();
         self.subscriptions.stop();
         // If the connection had stalled or was only dropped while idle, the next one will soon confirm the releases, so
         // their callers keep waiting.

@@ -8,6 +8,7 @@ use super::nodes::Nodes;
 use super::outbox::Outbox;
 use super::scheduler::{JobClass, Sample, Scheduler};
 use super::shutdown::Shutdown;
+use super::skipped::SkippedLeases;
 use super::spec::EngineConfig;
 use super::timers::Timers;
 use super::waiters::Waiters;
@@ -45,6 +46,7 @@ pub(crate) struct CommonState {
     /// `None` if waiting clients do not queue on the nodes.
     pub(super) inbox: Option<Inbox>,
     pub(super) scheduler: Scheduler,
+    pub(super) skipped: SkippedLeases,
     pub(super) timers: Timers<Due>,
     pub(super) outbox: Outbox,
     /// The usual duration of a round. The random delays that keep contenders apart are multiples of this duration.
@@ -68,6 +70,7 @@ impl CommonState {
             inbox: (config.queue_prefix.clone()).map(|prefix| Inbox::new(prefix, quorum)),
             proposals: Proposals::new(quorum.nodes(), config.max_ttl, config.wall_clock),
             scheduler: Scheduler::new(quorum.nodes(), config.node_timeout),
+            skipped: SkippedLeases::new(quorum.nodes()),
             config,
             quorum,
             clock,

@@ -74,6 +74,8 @@ struct Node {
     first_connection: Option<Duration>,
     /// How long the node last took to answer, or zero if it has been down since.
     latency: Duration,
+    /// The shortest such time since the node was last down.
+    least_latency: Duration,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
@@ -149,6 +151,7 @@ impl Nodes {
             connected_at: None,
             first_connection: None,
             latency: Duration::ZERO,
+            least_latency: Duration::ZERO,
             served_at: None,
             error: None,
             log: NodeLog::default(),

@@ -40,12 +40,12 @@ impl Renewals {
     pub(super) fn start(
         &mut self,
         can: Capability,
-        awaits_probes: bool,
+        awaits_nodes: bool,
         common: &mut CommonState,
         now: Instant,
     ) {
         while let Some(&(_, starts_by)) = self.queued.front() {
-            let waits = now < starts_by && (awaits_probes || is_connecting(common, now));
+            let waits = now < starts_by && (awaits_nodes || is_connecting(common, now));
             self.starts_by = waits.then_some(starts_by);
             if waits || !common.scheduler.start_renewal(can, now) {
                 return;

@@ -298,7 +298,14 @@ impl fmt::Display for Attempt {
             Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
             Headline::Overloaded(why) => {
                 write!(f, "lock {name} was not acquired in {:.1?}", self.waited)?;
-                return write!(f, ", because {why}");
+                if failures.missing() > 0 {
+                    return write!(f, ", because too few nodes keep up: {failures}");
+                }
+                write!(f, ", because {why}")?;
+                if self.count(|vote| vote.fault().is_some()) > 0 {
+                    write!(f, "; besides, {failures}")?;
+                }
+                return Ok(());
             }
             Headline::Occupied => {
                 write!(

@@ -50,4 +50,7 @@ pub(crate) enum Notice {
     /// The server hung up on `HELLO`, so the connection uses RESP2.
     FellBack,
     FallbackEnded,
+    /// The node's window has closed, after a reply that took this long (P41).
+    FellBehind(Duration),
+    CaughtUp,
 }

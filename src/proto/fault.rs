@@ -52,7 +52,7 @@ pub enum FaultKind {
     /// The node granted the lock, but could not store its fencing token. Either the lock's key was gone by then, or the
     /// node's clock is more than half of `max_ttl` behind the other nodes' clocks.
     Register,
-    /// More requests wait for the node than its queue holds.
+    /// The node serves fewer requests than it is sent, and has fallen behind.
     Overloaded,
     /// The node restarted or lost its data so recently that its grants do not count towards a quorum yet. This also
     /// applies to the nodes of a new deployment, until enough of them have answered to confirm that all are new.
@@ -143,6 +143,8 @@ pub(crate) enum Cause {
     NoVote { why: NoVote, left: Duration },
     /// The node answers, but its latest reply took this long.
     Latency(Duration),
+    /// The node is far behind, and its window had no room for the request (P41).
+    Skipped,
     /// The lookup of the host name is still running.
     SlowLookup,
     /// The client's first attempt to connect is still running.
@@ -244,6 +246,16 @@ impl Fault {
     /// The fault that is reported for a node whose first connection is still being made.
     pub(crate) fn not_connected_yet() -> Self {
         Fault::new(FaultKind::Timeout, "no connection yet").caused_by(Cause::Unconnected)
+    }
+
+    pub(crate) fn skipped() -> Self {
+        let detail = "not asked, because it is far behind with its replies";
+        Fault::new(FaultKind::Overloaded, detail).caused_by(Cause::Skipped)
+    }
+
+    /// Whether only the node's window kept the request back. A full send buffer has the same kind, but gives no turn.
+    pub(crate) fn is_skipped(&self) -> bool {
+        self.known_cause() == Some(&Cause::Skipped)
     }
 
     pub(crate) fn slow_lookup() -> Self {

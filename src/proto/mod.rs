@@ -244,6 +244,13 @@ pub(crate) enum Reply {
     Failed(Fault),
 }
 
+impl Reply {
+    /// Whether the request was not sent because the node's window was full (P41).
+    pub(crate) fn is_skipped(&self) -> bool {
+        matches!(self, Reply::NotSent(why) if why.is_skipped())
+    }
+}
+
 /// A message from a node to the subscribers of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {

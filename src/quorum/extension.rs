@@ -88,6 +88,10 @@ impl Extension {
         self.started
     }
 
+    pub(crate) fn timing(&self) -> Timing {
+        self.timing
+    }
+
     /// Records the reply of `node`. Only its first reply counts.
     pub(crate) fn vote(&mut self, node: usize, renewal: Renewal) {
         if self.answered().contains(node) || node >= self.quorum.nodes() {

@@ -110,6 +110,13 @@ impl Presence {
         self.missing.remove(node);
     }
 
+    /// The key is on `node`, says a reply that counts for no extension. The request may have restored the key, and later
+    /// replies will not show that gap.
+    pub(crate) fn found_late(&mut self, node: usize, now: Instant) {
+        self.note_gap(node, now);
+        self.found(node);
+    }
+
     /// Records that a reply, handled at `now`, shows our key on `node`, where it lasts until `until`. Returns whether
     /// the reply counts towards the quorum. It counts if the node has a vote, or if the key has been continuously ours
     /// there.

@@ -61,8 +61,9 @@ impl Client {
     /// arrives.
     ///
     /// The nodes are queried over the client's own connections. Every key that is found counts, even on a node whose
-    /// grants do not count yet. A node that does not answer is listed with its [`Fault`](crate::Fault), and so is a
-    /// recently restarted node that has no key. If those nodes could change the result, the state is
+    /// grants do not count yet. Once a quorum has answered, the other nodes get one `node_timeout`. A node that does
+    /// not answer by then is listed with its [`Fault`](crate::Fault), and so is a recently restarted node that has no
+    /// key. If those nodes could change the result, the state is
     /// [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
     ///
     /// # Names of clients
@@ -103,14 +104,19 @@ impl Client {
     /// ```
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, ConfigError> {
         let resource = resource.as_ref();
-        let keys = self.keys(resource, |key| AdminOp::Read(vec![key]));
         let mark = AdminOp::ReadRecord(done_key(&self.lock(resource).single("status")?.key));
-        let marks = self.all(|node| self.ask(node, mark.clone()));
+        let read = AdminOp::Read(vec![key::lock_key(
+            &self.core().settings().prefix,
+            resource,
+        )]);
+        let (keys, marks) = (self.read_promptly(read), self.read_promptly(mark));
         let (keys, marks, waiting) = join3(keys, marks, self.waiting(resource)).await;
+        let keys = keys.into_iter().map(key_state).collect();
+        let keys = self.discount_restarted(keys).await;
         Ok(Status {
             last_run: last_run(&marks),
             waiting,
-            ..self.status_from(resource, keys?).await
+            ..self.status_from(resource, keys).await
         })
     }
 
@@ -164,7 +170,7 @@ impl Client {
             return None;
         }
         let count = AdminOp::CountWaiters(key::lock_key(&settings.prefix, resource));
-        let replies = self.all(|node| self.ask(node, count.clone())).await;
+        let replies = self.read_promptly(count).await;
         let count = |reply| match reply {
             Ok(AdminReply::Count(count)) => Some(count),
             _ => None,
@@ -205,6 +211,22 @@ impl Client {
         }
     }
 
+    /// Returns every node's reply to `read`. Once a quorum has answered, the other nodes get one node timeout.
+    async fn read_promptly(&self, read: AdminOp) -> Vec<Result<AdminReply, Fault>> {
+        let nodes = match Broadcaster::start(self.core()) {
+            Ok(nodes) => nodes,
+            Err(error) => return vec![Err(unusable(error)); self.names().len()],
+        };
+        let replies = nodes.gather(&read, ReplyWait::AfterQuorum);
+        let late = || {
+            let millis = nodes.node_timeout.as_millis();
+            let detail = format!("no answer within {millis} ms after a quorum");
+            Err(Fault::new(FaultKind::Timeout, detail))
+        };
+        let replies = replies.until(|_| false).await.into_iter();
+        replies.map(|reply| reply.unwrap_or_else(late)).collect()
+    }
+
     /// Runs `ask` for every node concurrently, and returns the results in the order of the nodes.
     async fn all<F: Future>(&self, ask: impl Fn(usize) -> F) -> Vec<F::Output> {
         join_all((0..self.quorum().nodes()).map(ask)).await
@@ -215,8 +237,6 @@ impl Client {
     /// # Errors
     /// The node did not answer, or answered with an error.
     async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
-        let unusable =
-            |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
         let nodes = Broadcaster::start(self.core()).map_err(unusable)?;
         nodes.send(node, admin_op).await
     }
@@ -258,6 +278,11 @@ impl Client {
         let digest = Sha1::from(names.join("\n") + "\n").digest();
         digest.to_string().chars().take(8).collect()
     }
+}
+
+/// The fault of each node if the client cannot start.
+fn unusable(error: AcquireError) -> Fault {
+    Fault::new(FaultKind::ConnectionLost, error.to_string())
 }
 
 /// Reads the key of a lock until the replies settle its state. The nodes that have not answered by then count as timed

@@ -111,6 +111,14 @@ impl PendingExtension {
         self.hung.insert(node);
     }
 
+    /// Counts `nodes` as failed, because their copy of the request will not be sent.
+    pub(super) fn withdraw(&mut self, nodes: NodeSet) {
+        for node in nodes.iter() {
+            self.votes.vote(node, Renewal::Failed);
+            self.unanswered.remove(node);
+        }
+    }
+
     pub(super) fn on_data_loss(&mut self, node: usize) {
         self.intact.remove(node);
     }
@@ -145,6 +153,10 @@ impl PendingExtension {
 
     pub(super) fn id(&self) -> RequestId {
         self.id
+    }
+
+    pub(super) fn timing(&self) -> Timing {
+        self.votes.timing()
     }
 
     pub(super) fn until(&self) -> Instant {

@@ -156,6 +156,9 @@ impl Refusal {
         let timeout = waiter.spec.terms.timing.node_timeout();
         common.nodes.explain_timeouts(&mut self.votes, timeout);
         let headline = self.headline(self.overload(waiter, common), common);
+        if let Headline::Overloaded(_) | Headline::Unavailable = headline {
+            common.nodes.name_slow_nodes(&mut self.votes);
+        }
         Attempt {
             headline,
             resource: waiter.spec.resource().into(),

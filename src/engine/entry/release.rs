@@ -81,11 +81,14 @@ impl ReleaseRound {
         common: &CommonState,
         now: Instant,
     ) -> Self {
-        // The release goes to every connected node, and to each disconnected node that may have the key.
-        let targets = lease.touched_nodes().or(common.nodes.connected());
+        // The release goes to each node that may have the key, and to the other connected nodes unless they are far
+        // behind. There the releases alone would keep the backlog growing.
+        let skipped = lease.skipped_nodes();
+        let connected = common.nodes.connected().minus(skipped);
+        let targets = lease.touched_nodes().or(connected);
         let owner = lease.secret().owner;
         // A new client may release before a distant node has connected. That node has neither failed nor got the key.
-        let absent = common.nodes.in_handshake().minus(targets);
+        let absent = common.nodes.in_handshake().or(skipped).minus(targets);
         ReleaseRound {
             absent,
             failed: common.quorum.all().minus(targets).minus(absent),

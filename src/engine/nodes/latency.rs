@@ -8,6 +8,10 @@ use crate::error::Vote;
 use crate::proto::{Cause, Fault, FaultKind};
 use crate::quorum::NodeSet;
 
+/// A node is slow if its latency has grown by one part in this many of the node timeout, and by this many times as much
+/// as that of the fastest node.
+const SLOW_FACTOR: u32 = 4;
+
 impl Nodes {
     pub(in crate::engine) fn late(&self) -> NodeSet {
         self.late
@@ -25,7 +29,11 @@ impl Nodes {
     }
 
     pub(in crate::engine) fn set_latency(&mut self, node: usize, latency: Duration) {
-        self.nodes[node].latency = latency;
+        let node = &mut self.nodes[node];
+        if node.latency.is_zero() || latency < node.least_latency {
+            node.least_latency = latency;
+        }
+        node.latency = latency;
     }
 
     pub(in crate::engine) fn latency(&self, node: usize) -> Duration {
@@ -45,6 +53,24 @@ impl Nodes {
             && latency > timeout / 2
         {
             *fault = fault.clone().caused_by(Cause::Latency(latency));
+        }
+    }
+
+    /// Names the slow nodes among those that a failed call has not waited for. A burst of the client's own calls
+    /// delays all nodes alike, and names none.
+    pub(in crate::engine) fn name_slow_nodes(&self, votes: &mut [Vote]) {
+        let delay = |node: usize| {
+            let node = &self.nodes[node];
+            node.latency.saturating_sub(node.least_latency)
+        };
+        let least = self.ready().iter().map(delay).min().unwrap_or_default();
+        let tolerated = (least * SLOW_FACTOR).max(self.node_timeout / SLOW_FACTOR);
+        for (node, vote) in votes.iter_mut().enumerate() {
+            if *vote == Vote::NotWaitedFor && delay(node) > tolerated {
+                let millis = self.latency(node).as_millis();
+                let detail = format!("its latest reply took {millis} ms");
+                *vote = Vote::Failed(Fault::new(FaultKind::Overloaded, detail));
+            }
         }
     }
 

@@ -82,7 +82,8 @@ impl Reporter {
         now: Instant,
     ) {
         match event {
-            Event::Reply { id, reply } => {
+            // The first reply ends these requests, and it must not be that of a node which was not asked.
+            Event::Reply { id, reply } if !reply.is_skipped() => {
                 self.labels.on_reply(*id, reply, table, now);
                 self.missing.on_reply(*id, reply, &mut self.writer, now);
             }

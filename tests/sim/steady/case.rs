@@ -12,9 +12,9 @@ const T: u64 = 15;
 /// The default `node_timeout` of both TTLs is at most this.
 const NODE_TIMEOUT: Duration = ms(500);
 
-/// How long a faulty node may keep requests waiting in the end. It is a third of the default TTL: the extension
-/// interval, within which a reserve must answer.
-const MOST_LAG: Duration = ms(3_333);
+/// How long a faulty node may keep requests waiting in the end. An extension has two thirds of the default TTL, so a
+/// reserve must answer within that time.
+const MOST_LAG: Duration = ms(6_600);
 
 /// How much later than a restarted node a faulty one may be of use, once its fault has ended.
 const MOST_RECOVERY: Duration = ms(10_000);

@@ -5,7 +5,6 @@
 //! waits for that, because once a ticket is out, another process may release it, and a key that is set afterwards would
 //! stay.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -15,7 +14,6 @@ use crate::clock::Instant;
 use crate::engine::common::CommonState;
 use crate::engine::id::LockId;
 use crate::engine::wake::answer;
-use crate::proto::Op;
 use crate::quorum::NodeSet;
 
 /// The holder waits for this many round trips, or this part of the node timeout if that is longer.
@@ -127,15 +125,8 @@ impl Lease {
         };
         for node in nodes.minus(covered).iter() {
             if !self.presence.relies_on(node, needed) {
-                let extend = Op::Extend {
-                    key: Arc::clone(&self.hold.spec().key),
-                    owner: self.owner,
-                    ttl_millis: timing.ttl_millis(),
-                    restore: false,
-                    token: self.block_end(),
-                };
                 let id = common.outbox.new_id(LockId::NONE);
-                common.outbox.send(node, id, extend);
+                common.outbox.send(node, id, self.extend(timing, false));
             }
         }
     }

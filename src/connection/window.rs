@@ -1,0 +1,216 @@
+//! Flow control for one node: a node that is far behind gets only as many requests as it answers (P41).
+//!
+//! The scheduler follows the fastest quorum, so nothing else slows the requests to a node outside it. Silence is not the
+//! problem here: this node keeps answering, but serves less than it is sent.
+//!
+//! A round trip is the node's *distance* plus the time in its queue, and holding requests back shortens only the latter.
+//! So the window judges the queueing delay alone, and a distant node gets every request. It is normally open, and has no
+//! size. It closes late, because the keys of a node that is a second behind still complete extensions and keep rivals
+//! out. Each answer then adjusts the size towards a small standing queue. The queue is not emptied: the node would be the
+//! fastest and the slowest one in turn, and the scheduler would take the distant nodes for a queue.
+
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Instant;
+use crate::proto::{Fault, Notice};
+
+/// The window's times are multiples of the node timeout, but of no less than this. That is the longest default, which a
+/// lock with its own TTL may have although its client's timeout is shorter.
+const LEAST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The queueing delay that a closed window aims at, in node timeouts.
+const TARGET_TIMEOUTS: u32 = 2;
+
+/// The window closes at this queueing delay, and opens once it has seen no queue for as long.
+const CLOSING_TIMEOUTS: u32 = 4;
+
+/// The longest constant round trip that passes for distance. Other clients' queues look the same, and without a limit
+/// the clients of one node would raise each other's estimates for ever.
+const FARTHEST_TIMEOUTS: u32 = 16;
+
+/// The smallest window. It lets a client with few locks extend them, however long other clients make the queue.
+const SMALLEST: f64 = 16.0;
+
+/// The most by which an answer shrinks the window. While a backlog is worked off, every fourth answer thus still makes
+/// room for a request, which goes to the held locks first.
+const MOST_SHRINKAGE: f64 = 0.75;
+
+/// The held locks that wait for room go together: all of them, or this many, or half a window. Otherwise their batches
+/// would get ever smaller, and cost the node more for each lock. TCP calls that the silly window syndrome.
+const BATCH: f64 = 64.0;
+
+/// Events that are less than this far apart belong to one overload.
+const EPISODE: Duration = Duration::from_secs(60);
+
+/// How many requests a node may have in flight.
+pub(super) struct Window {
+    node_timeout: Duration,
+    /// The part of a round trip that is not spent behind this client's earlier requests.
+    distance: Duration,
+    answered_at: Instant,
+    closed: Option<Closed>,
+    /// When the window was last closed, until the log has said that the node has caught up.
+    behind_at: Option<Instant>,
+}
+
+struct Closed {
+    size: f64,
+    /// Whether the other nodes are a quorum. Otherwise the node gets every request, and the size only delays new rounds.
+    is_spare: bool,
+    /// How many held locks wait for room.
+    waiting: usize,
+    /// When the window was last full, or a request had to queue for over half of the target.
+    busy_at: Instant,
+    /// When the queue was last no longer than the target.
+    relieved_at: Option<Instant>,
+    /// Since when the window has been at its smallest, and the round trip at that time.
+    smallest_since: Option<(Instant, Duration)>,
+    /// The reply to the requests that do not fit. There may be thousands a second, so it is made once.
+    fault: Fault,
+}
+
+impl Closed {
+    fn is_full(&self, in_flight: usize) -> bool {
+        let reserved = (self.waiting as f64).min(BATCH).min(self.size / 2.0);
+        in_flight as f64 + reserved >= self.size
+    }
+}
+
+/// The answers that one read has brought.
+pub(super) struct Answers {
+    pub(super) count: usize,
+    /// When the oldest of their requests was sent.
+    pub(super) sent: Instant,
+    /// How many requests were in flight before the read.
+    pub(super) in_flight: usize,
+}
+
+impl Window {
+    pub(super) fn new(node_timeout: Duration) -> Self {
+        Window {
+            node_timeout,
+            distance: Duration::ZERO,
+            answered_at: Instant::from_nanos(0),
+            closed: None,
+            behind_at: None,
+        }
+    }
+
+    fn timeouts(&self, count: u32) -> Duration {
+        self.node_timeout.max(LEAST_TIMEOUT).saturating_mul(count)
+    }
+
+    /// Closes, resizes or opens the window. Returns what the log should say about that.
+    pub(super) fn on_answers(&mut self, answers: &Answers, now: Instant) -> Option<Notice> {
+        let round_trip = now.since(answers.sent);
+        // A queue of our own requests would have produced answers. So the silence before an answer is distance, or else
+        // a stall of either side, which the next shorter round trip corrects. A closed window makes gaps by itself.
+        let silence = round_trip.min(now.since(mem::replace(&mut self.answered_at, now)));
+        if self.closed.is_none() {
+            self.distance = self.distance.max(silence);
+        }
+        self.distance = self.distance.min(round_trip);
+        let queued = round_trip - self.distance;
+        if self.closed.is_some() {
+            self.behind_at = Some(now);
+            self.resize(answers, queued, now);
+            return None;
+        }
+        if queued <= self.timeouts(CLOSING_TIMEOUTS) {
+            let has_caught_up = |at: &mut Instant| now.since(*at) >= EPISODE;
+            return self
+                .behind_at
+                .take_if(has_caught_up)
+                .map(|_| Notice::CaughtUp);
+        }
+        self.closed = Some(Closed {
+            size: SMALLEST.max(answers.in_flight as f64),
+            is_spare: false,
+            waiting: 0,
+            busy_at: now,
+            relieved_at: None,
+            smallest_since: None,
+            fault: Fault::skipped(),
+        });
+        let is_new = self.behind_at.replace(now).is_none();
+        is_new.then_some(Notice::FellBehind(round_trip))
+    }
+
+    fn resize(&mut self, answers: &Answers, queued: Duration, now: Instant) {
+        let [mut target, patience, farthest] =
+            [TARGET_TIMEOUTS, CLOSING_TIMEOUTS, FARTHEST_TIMEOUTS].map(|n| self.timeouts(n));
+        let Some(closed) = &mut self.closed else {
+            return;
+        };
+        if !closed.is_spare {
+            // Rounds wait for this node, so it must answer well within their timeout.
+            target = self.node_timeout / 2;
+        }
+        let was_full = closed.is_full(answers.in_flight);
+        let step = (1.0 - queued.div_duration_f64(target)).max(-MOST_SHRINKAGE);
+        if step < 0.0 && !was_full {
+            closed.size = closed.size.min(answers.in_flight as f64);
+        }
+        closed.size = SMALLEST.max(closed.size + step * answers.count as f64);
+
+        // A route that gets longer gradually looks like a queue, except that not even the smallest window shortens it.
+        let round_trip = now.since(answers.sent);
+        if step >= 0.0 {
+            closed.relieved_at = Some(now);
+        }
+        let is_relieved = closed.relieved_at.is_some_and(|at| now.since(at) < EPISODE);
+        match closed.smallest_since {
+            _ if is_relieved || answers.in_flight as f64 > 2.0 * SMALLEST => {
+                closed.smallest_since = None;
+            }
+            Some((since, _)) if answers.sent < since => {}
+            Some((_, last)) if last.abs_diff(round_trip) <= last / 8 => {
+                self.distance = self.distance.max(round_trip.min(farthest));
+            }
+            _ => closed.smallest_since = Some((now, round_trip)),
+        }
+
+        if queued > target / 2 || was_full {
+            closed.busy_at = now;
+        } else if now.since(closed.busy_at) > patience {
+            self.closed = None;
+        }
+    }
+
+    /// The backlog ends with its connection.
+    pub(super) fn on_disconnected(&mut self) {
+        (self.closed, self.distance) = (None, Duration::ZERO);
+    }
+
+    /// `None` while the window is open. If a quorum cannot do without all nodes that are behind, those of the lowest rank
+    /// stay limited: the ones that already are, and then the slowest.
+    pub(super) fn rank(&self) -> Option<(bool, usize)> {
+        let closed = self.closed.as_ref()?;
+        Some((!closed.is_spare, closed.size as usize))
+    }
+
+    pub(super) fn set_use(&mut self, is_spare: bool, waiting: usize) {
+        if let Some(closed) = &mut self.closed {
+            (closed.is_spare, closed.waiting) = (is_spare, waiting);
+        }
+    }
+
+    pub(super) fn is_full(&self, in_flight: usize) -> bool {
+        let closed = self.closed.as_ref();
+        closed.is_some_and(|closed| closed.is_full(in_flight))
+    }
+
+    /// Why a request cannot be sent beside `in_flight` others, if it cannot.
+    pub(super) fn refusal(&self, in_flight: usize) -> Option<&Fault> {
+        let closed = self.closed.as_ref()?;
+        (closed.is_spare && closed.is_full(in_flight)).then_some(&closed.fault)
+    }
+
+    /// The same for a release or a subscription, which get twice the room. Most releases follow a request that had room,
+    /// and so are never held back. But those of other processes' tickets can overload a node by themselves.
+    pub(super) fn refusal_of_release(&self, in_flight: usize) -> Option<&Fault> {
+        let closed = self.closed.as_ref()?;
+        (closed.is_spare && in_flight as f64 >= 2.0 * closed.size).then_some(&closed.fault)
+    }
+}

@@ -1,0 +1,76 @@
+//! The held locks whose latest request a node was too far behind to get (P41).
+//!
+//! They get the node's next free places, in the order in which they were skipped. A short hold has ended by then, so the
+//! node's capacity goes to the locks that may need it as a reserve.
+
+use std::collections::VecDeque;
+
+use crate::proto::RequestId;
+
+/// `prune` tolerates this many ended leases in a queue.
+const PRUNE_SLACK: usize = 256;
+
+pub(crate) struct SkippedLeases {
+    nodes: Vec<Queue>,
+    /// The sum of the queues' `waiting`, which each step looks at.
+    waiting: usize,
+}
+
+#[derive(Clone, Default)]
+struct Queue {
+    /// A lease is named by the request that granted it, and may have ended since.
+    grants: VecDeque<RequestId>,
+    /// How many of them have not ended.
+    waiting: usize,
+}
+
+impl SkippedLeases {
+    pub(super) fn new(nodes: usize) -> Self {
+        SkippedLeases {
+            nodes: vec![Queue::default(); nodes],
+            waiting: 0,
+        }
+    }
+
+    pub(super) fn push(&mut self, node: usize, grant: RequestId) {
+        self.nodes[node].grants.push_back(grant);
+        self.nodes[node].waiting += 1;
+        self.waiting += 1;
+    }
+
+    pub(super) fn pop(&mut self, node: usize) -> Option<RequestId> {
+        self.nodes[node].grants.pop_front()
+    }
+
+    /// A lease no longer waits for `node`, because it has had its turn or has ended.
+    pub(super) fn on_left(&mut self, node: usize) {
+        let queue = &mut self.nodes[node];
+        queue.waiting -= 1;
+        self.waiting -= 1;
+        if queue.waiting == 0 {
+            queue.grants.clear();
+        }
+    }
+
+    pub(super) fn waiting(&self, node: usize) -> usize {
+        self.nodes[node].waiting
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting == 0
+    }
+
+    #[cfg(feature = "test-util")]
+    pub(super) fn len(&self) -> usize {
+        self.nodes.iter().map(|queue| queue.grants.len()).sum()
+    }
+
+    /// Drops the ended leases once there are many.
+    pub(super) fn prune(&mut self, is_held: impl Fn(RequestId) -> bool) {
+        for queue in &mut self.nodes {
+            if queue.grants.len() > PRUNE_SLACK + 2 * queue.waiting {
+                queue.grants.retain(|grant| is_held(*grant));
+            }
+        }
+    }
+}
