@@ -394,7 +394,7 @@ own_cluster() {
         claim_cluster "$base" || continue
         export QUORUMLOCK_CLUSTER_BASE_PORT=$base
         # An earlier run may have been ended by SIGKILL, which no trap sees. If nodes stay, their ports are passed over.
-        quietly "$CLUSTER" down || true
+        "$CLUSTER" down </dev/null 2>/dev/null || true
         [ "$(free_base_port "$base")" != "$base" ] || break
         rm "$CLAIM"
     done
@@ -421,7 +421,11 @@ remove_own_cluster() {
         "$CLUSTER" down </dev/null &
         set +m
         wait $!
-    )
+    ) || {
+        # The claim stays, so that the next run removes what is left.
+        rm -rf "$WORK"
+        exit $((status ? status : 1))
+    }
     rm -rf "$WORK" "$CLAIM"
 }
 

@@ -9,7 +9,7 @@ export COMPOSE_PROJECT_NAME=${TEST_PREFIX:?}-shop COMPOSE_REMOVE_ORPHANS=true QU
 COMPOSE=(docker compose)
 docker compose version || COMPOSE=(docker-compose)
 shop() { "${COMPOSE[@]}" -f "$WORK/shop.yml" "$@"; }
-trap 'scripts/cluster down; shop down -v -t 0; rm -r "$WORK"' EXIT
+trap 'scripts/cluster down || true; shop down -v -t 0; rm -r "$WORK"' EXIT
 
 # Only the cluster on the default ports shares the project, so this copy gets other default ports.
 mkdir "$WORK/clone" && cd "$WORK/clone"
@@ -35,17 +35,16 @@ shop up -d
 BEFORE=$(inventory)
 # These are the set-up and the clean-up of scripts/demo.
 bash -ec '. scripts/lib.sh; own_cluster $0; scripts/cluster up' "$((PORT + 5))"
-for words in up 'kill 1' 'pause 1' 'restart 1 --empty' 'compose down'; do
+for words in up 'kill 1' 'pause 1' 'restart 1 --empty' 'compose down' down; do
     if xargs scripts/cluster <<<"$words"; then die "$words was not refused"; fi
 done
-scripts/cluster down
 [ "$(inventory)" = "$BEFORE" ]
 
 # Without that service, the application still has volumes with the names of nodes, one of them unused.
 shop rm --stop --force node1
 BEFORE=$(inventory)
 if scripts/cluster up; then die "up was not refused"; fi
-scripts/cluster down
+if scripts/cluster down; then die "down left volumes that may be the nodes', and succeeded"; fi
 [ "$(inventory)" = "$BEFORE" ]
 
 # Without such names, the nodes can share the project. The name of an unused volume only ends like a node's.

@@ -209,6 +209,7 @@ fn cluster_refuses_a_path_as_its_port() {
 #[test]
 fn cluster_spares_the_process_of_a_stale_pid() {
     let script = r#"
+        echo 'port_taken() { false; }' >>scripts/lib.sh
         mkdir -p target/cluster/24800/1/data && mkfifo ready never
         (exec -a 'redis-server 127.0.0.1:24800' bash -c 'echo >ready; read -t 60 <>never') &
         echo $! >target/cluster/24800/1/pid && read <ready
@@ -303,12 +304,128 @@ fn moved_clone_is_told_to_run_compose_down() {
         scripts/cluster up && cd .. && mkdir moved && mv clone moved && cd moved/clone
         for words in 'kill 1' up down; do cluster $words && said '"[^"]*docker compose down"'; done
     "#;
-    let expected = ["kill 1: 1", "up: 1", "down: 0"].map(|outcome| {
+    let expected = ["kill 1: 1", "up: 1", "down: 1"].map(|outcome| {
         format!("{outcome} / 5 running\n\"COMPOSE_PROJECT_NAME=clone docker compose down\"\n")
     });
     assert_prints(
         &[SANDBOX, ENGINE_MOCKS, script].concat(),
         &expected.concat(),
+    );
+}
+
+/// Adds the volumes of the nodes to the engine, as files in `$work/volumes`. `$BEFORE` runs before each call.
+/// `down` prints the script's status, the states of the containers, and the volumes.
+const VOLUME_MOCKS: &str = r#"
+    mkdir "$work/volumes" && mv "$work/bin/docker" "$work/bin/containers"
+    mock "$work/bin/docker" 'eval "$BEFORE"
+        case "$1 $2" in
+            "volume ls") ls "$work/volumes" ;;
+            "volume rm") shift 2 && cd "$work/volumes" && rm "$@" ;;
+            *) exec containers "$@" ;;
+        esac'
+    fill() { for n in 1 2 3; do echo ${1:-running} >"$work/engine/node$n"; done; touch "$work/volumes/clone_node1"; }
+    down() { echo $(cluster down) / $(ls "$work/volumes"); }
+"#;
+
+/// The engine still removes the containers of an interrupted `down`, so each list is outdated when it is inspected.
+#[test]
+fn cluster_down_outlasts_vanishing_containers() {
+    let script = r#"
+        fill
+        BEFORE='[ $1 != inspect ] || { rm "$work/engine/$4"; exit 1; }' down
+    "#;
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, "down: 0 / /\n");
+}
+
+/// The containers are stopped, so no port shows them.
+#[test]
+fn cluster_down_fails_if_nodes_or_volumes_stay() {
+    let script = r#"
+        for ignored in nothing 'rm *' 'volume rm *'; do
+            fill exited
+            BEFORE="case \$* in ${ignored// /?}) exit ;; esac" down
+        done
+        # Local nodes excuse only an engine that does not answer at all.
+        for refused in 'inspect*' 'volume*' '*'; do
+            fill exited && mkdir -p target/cluster/7101
+            BEFORE="case \$* in $refused) exit 1 ;; esac" down
+        done
+        BEFORE='exit 1' down
+        BEFORE='exit 1' QUORUMLOCK_CLUSTER=processes down
+    "#;
+    let expected = "down: 0 / /\n\
+        down: 1 / 3 exited /\n\
+        down: 1 / / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 0 / 3 exited / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 0 / 3 exited / clone_node1\n";
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, expected);
+}
+
+#[test]
+fn cluster_down_spares_what_may_be_foreign() {
+    let script = r#"
+        fill exited
+        MADE_IN=$work COMPOSE_PROJECT_NAME=clone down
+        rm "$work"/engine/*
+        COMPOSE_PROJECT_NAME=clone down && said 'volumes stay'
+        down
+    "#;
+    let expected =
+        "down: 1 / 3 exited / clone_node1\ndown: 1 / / clone_node1\nvolumes stay\ndown: 0 / /\n";
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, expected);
+}
+
+/// `cargo clean` removes the pid files of local nodes, and only their ports then show them.
+#[test]
+fn cluster_down_fails_while_a_port_is_in_use() {
+    let script = r#"
+        echo 'port_taken() { [ $1 = "$TAKEN" ]; }' >>scripts/lib.sh
+        for mode in '' processes; do
+            TAKEN=7103 QUORUMLOCK_CLUSTER=$mode cluster down && said 'in use: .*'
+            TAKEN=7106 QUORUMLOCK_CLUSTER=$mode cluster down
+        done
+        TAKEN=7206 cluster --sentinel down
+        mkdir -p target/cluster/7101/6 && TAKEN=7106 cluster down
+    "#;
+    let expected =
+        "down: 1 /\nin use: 7103\ndown: 0 /\n".repeat(2) + "--sentinel down: 1 /\ndown: 1 /\n";
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), &expected);
+}
+
+/// Without its pid file, the user who may end the node could no longer find it.
+#[test]
+fn cluster_down_keeps_the_files_of_a_node_that_it_cannot_end() {
+    let script = r#"
+        echo 'kill() { false; }' >>scripts/lib.sh
+        node=$PWD/target/cluster/7101/1 && mkdir -p "$node/data" && mkfifo "$node"/data/{ready,never}
+        (cd "$node/data" && exec -a 'redis-server 127.0.0.1:7101' bash -c 'echo >ready; read -t 60 <>never') &
+        echo $! >"$node/pid" && read <"$node/data/ready"
+        cluster down && said 'cannot be ended' && ls "$node/pid" | wc -l | xargs
+        kill $!
+    "#;
+    let expected = "down: 1 /\ncannot be ended\n1\n";
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), expected);
+}
+
+/// The machine has the command `docker`, but neither an engine nor a server.
+#[test]
+fn demo_in_memory_needs_no_engine_to_clean_up() {
+    let script = r#"
+        echo 'server_here() { false; }' >>scripts/lib.sh
+        mkdir -p target/debug && mock target/debug/nightly_job 'echo ran $1'
+        unset QUORUMLOCK_SERVER
+        REFUSE='*' QUORUMLOCK_INSTALL=no TMPDIR=$work scripts/demo >"$work/out"
+        echo $? $(grep ^ran "$work/out")
+    "#;
+    assert_prints(
+        &[SANDBOX, ENGINE_MOCKS, script].concat(),
+        "0 ran in-memory\n",
     );
 }
 
@@ -330,6 +447,16 @@ fn demo_removes_only_abandoned_nodes() {
     let expected = "beside a demo: down 7401 down 7411 down 7411 down 7401\n\
         after SIGKILL: down 7401 down 7401\n\
         beside a cluster: down 7411 down 7411\n";
+    assert_prints(&[SANDBOX, DEMO_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn demo_fails_if_its_nodes_stay() {
+    let script = r#"
+        demo 'export ON_DOWN="exit 1"' >/dev/null
+        echo $? target/cluster/*
+    "#;
+    let expected = "1 target/cluster/7401.owner\n";
     assert_prints(&[SANDBOX, DEMO_MOCKS, script].concat(), expected);
 }
 
