@@ -47,7 +47,7 @@ compile() {
 target_dir() { "$CARGO" metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'; }
 
 # Prints the image of the nodes in docker-compose.yml.
-node_image() { sed -n 's/^ *image: \(valkey.*\)/\1/p' "$ROOT/docker-compose.yml" | head -n 1; }
+node_image() { sed -n 's/^ *image: \(.*valkey.*\)/\1/p' "$ROOT/docker-compose.yml" | head -n 1; }
 
 # wait_until SECONDS COMMAND...: whether the command succeeds in that time.
 wait_until() {

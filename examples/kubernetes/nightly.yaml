@@ -64,7 +64,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: valkey
-          image: valkey/valkey:8.1.12-alpine
+          image: docker.io/valkey/valkey:8.1.13-alpine
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -52,8 +52,9 @@ fn compose_file_has_five_independent_nodes() {
         assert!(!command.contains(option), "{option}");
     }
     let image = common["image"].as_str().unwrap();
+    let (_, tag) = image.split_once(':').unwrap();
     assert_eq!(
-        image.matches('.').count(),
+        tag.matches('.').count(),
         2,
         "{image} is not pinned to a patch version"
     );
@@ -67,6 +68,28 @@ fn compose_file_has_five_independent_nodes() {
             node["volumes"][0].as_str(),
             Some(format!("node{n}:/data").as_str())
         );
+    }
+}
+
+/// Podman pulls only images that name their registry. The scripts take the name from docker-compose.yml, and may make a
+/// local image of that name, so the other files must agree with it.
+#[support::tier(standard, "runs a script")]
+#[test]
+fn all_files_name_one_image_with_its_registry() {
+    let script = Command::new("bash")
+        .args(["-c", ". scripts/lib.sh && node_image"])
+        .current_dir(ROOT)
+        .output();
+    let image = String::from_utf8(script.unwrap().stdout).unwrap();
+    assert!(image.starts_with("docker.io/"), "{image}");
+    for name in [
+        "docker-compose.yml",
+        "examples/kubernetes/nightly.yaml",
+        "tests/docker/containers.rs",
+    ] {
+        let text = fs::read_to_string(format!("{ROOT}/{name}")).unwrap();
+        let count = |part| text.matches(part).count();
+        assert_eq!(count(image.trim()), count("valkey/valkey").max(1), "{name}");
     }
 }
 

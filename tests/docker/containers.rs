@@ -30,7 +30,11 @@ impl Network {
         ]);
         for node in NODES {
             let mut run = network.run(node);
-            run.args(["--detach", "valkey/valkey:8.1.12-alpine", "valkey-server"]);
+            run.args([
+                "--detach",
+                "docker.io/valkey/valkey:8.1.13-alpine",
+                "valkey-server",
+            ]);
             run.args([
                 "--appendonly",
                 "yes",
