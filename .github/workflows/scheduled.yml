@@ -44,7 +44,7 @@ jobs:
           rustup toolchain install 1.88 --profile minimal --target aarch64-unknown-linux-gnu,x86_64-pc-windows-msvc --no-self-update
           rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
       # It installs Valkey, cargo-deny, and the oldest and newest servers.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       # The tests of name lookups need user namespaces.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - uses: taiki-e/install-action@nextest
