@@ -12,6 +12,12 @@ pub const SURVIVABLE: f64 = 5.5;
 const RECOVERY: f64 = 3.0;
 /// No connection breaks when an address moves late, so a client needs a probe to notice, and then restores its keys.
 const LATE_ADDRESS_RECOVERY: f64 = 5.0;
+/// The longest time between two probes of a client that expects its address to move: 3 s, and 2.5 % of jitter. See
+/// `src/connection/probes.rs`.
+const PROBE_INTERVAL: f64 = 3.075;
+/// How long a waiter that finds a new server leaves the lock to its holder: 2 s and `node_timeout`. See
+/// `src/engine/lock/restart.rs`.
+const HOLDERS_PAUSE: f64 = 2.5;
 /// Half of `node_timeout`. A faster answer has not waited for a silent node.
 pub const PROMPT: f64 = 0.25;
 /// How long clients go on after a voting majority is back. A key that was left behind expires within that time.
@@ -188,10 +194,24 @@ impl Judge<'_> {
 
     /// Whether the call took longer than a recovery may. A waiter also has to let the others take their turns.
     fn is_blocked(&self, call: &Call) -> bool {
-        let turns = if call.kind == Kind::Wait { TURNS } else { 0.0 };
+        let (due, turns) = if call.kind == Kind::Wait {
+            (self.due_for_waiters(), TURNS)
+        } else {
+            (self.timeline.due, 0.0)
+        };
         let met_outage = self.case.stops_majority() && call.end > self.timeline.fault.start;
-        let due = if met_outage { self.timeline.due } else { 0.0 };
+        let due = if met_outage { due } else { 0.0 };
         call.end > due.max(call.start + RECOVERY) + turns
+    }
+
+    /// When waiters must be served again. After a late address, a waiter needs a probe to find the new server, and then
+    /// pauses for the holder. A timer may also be late by [`PROMPT`] before the machine counts as busy.
+    fn due_for_waiters(&self) -> f64 {
+        if self.case.fault == Fault::LateAddress {
+            self.timeline.fault.end + PROBE_INTERVAL + HOLDERS_PAUSE + PROMPT
+        } else {
+            self.timeline.due
+        }
     }
 
     /// Whether a lock was refused although its holder had lost it, and had had the time to remove its keys.
@@ -300,6 +320,38 @@ mod tests {
         assert_eq!(
             broken("hang-1of1", calls, vec![]),
             ["rule 3, a blocked call"]
+        );
+    }
+
+    /// By design, the last of three waiters can get the lock 5.875 s after the address has moved.
+    #[test]
+    fn late_address_gives_only_waiters_more_time() {
+        for (name, kind, limit) in [
+            ("lateaddress", Kind::Wait, 21.125),
+            ("lateaddress", Kind::Try, 20.0),
+            ("failover-1of1", Kind::Wait, 18.3),
+        ] {
+            let ends = |at| broken(name, vec![call(kind, 14.0..at, Outcome::Done)], vec![]);
+            assert!(ends(limit - 0.01).is_empty(), "{name}, {kind:?}");
+            assert_eq!(
+                ends(limit + 0.01),
+                ["rule 3, a blocked call"],
+                "{name}, {kind:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn waiters_limit_excuses_no_second_holder_or_failure() {
+        let breaks = |at| {
+            let failed = call(Kind::Wait, at..at, Outcome::Failed(String::new()));
+            let holds = vec![hold(1.0..29.0, None), hold(at..at, None)];
+            broken("lateaddress", vec![failed], holds)
+        };
+        assert!(breaks(19.99).is_empty());
+        assert_eq!(
+            breaks(20.01),
+            ["rule 0, a second holder", "rule 3, a failed call"]
         );
     }
 
