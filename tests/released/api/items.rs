@@ -76,3 +76,8 @@ mod v0_1_10 {
 mod v0_1_12 {
     include!("v0_1_12.rs");
 }
+
+/// What this release added.
+mod v0_1_13 {
+    include!("v0_1_13.rs");
+}
