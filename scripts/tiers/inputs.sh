@@ -21,16 +21,22 @@ inputs_of() {
     git -C "$ROOT" ls-tree -r "$2" | grep -vE $'\t'"($(ignored_by "$1"))\$" | git hash-object --stdin
 }
 
+# outdate ROW: its pass, if it has one, no longer counts.
+outdate() {
+    local took commit
+    has_passed "$1" || return 0
+    read -r _ took commit <"$TABLE/$1"
+    echo "outdated $took $commit" >"$TABLE/$1"
+}
+
 # mark_outdated COMMIT: marks the rows of the table that have passed on other inputs than this commit's.
 mark_outdated() {
-    local row took commit
+    local row commit
     for row in $ROWS; do
         has_passed "$row" || continue
-        read -r _ took commit <"$TABLE/$row"
+        read -r _ _ commit <"$TABLE/$row"
         # A run on changed files has a plus sign after its commit, and so has no inputs that could match.
-        if [ "$(inputs_of "$row" "$commit" 2>/dev/null)" != "$(inputs_of "$row" "$1")" ]; then
-            echo "outdated $took $commit" >"$TABLE/$row"
-        fi
+        [ "$(inputs_of "$row" "$commit" 2>/dev/null)" = "$(inputs_of "$row" "$1")" ] || outdate "$row"
     done
 }
 

@@ -14,7 +14,8 @@ models            the model checks and the unit tests of the protocol
 swarm             the simulation of mutual exclusion under random faults
 simulation        the other simulations, and that debug and release builds give the same timelines
 redis             independent Redis servers
-contract          the contract that every store fulfils
+contract          the contract that every store fulfils, as far as the standard tier runs it too
+contract-long     the cases of the contract that the standard tier leaves out or shortens
 traffic           busy traffic on healthy servers, on real threads
 order             the order of waiters, and how long a lock stays free behind stopped ones
 stores            what is specific to PostgreSQL, etcd and ZooKeeper, and TLS
@@ -37,11 +38,14 @@ races             the regression tests of races, 20 times; keeps all cores busy
 fuzz              the targets of tests/fuzz under cargo-fuzz, ten minutes each; keeps all cores busy
 network           networks of containers'
 
+# The tests of the contract that differ between the tiers, apart from those of the parts traffic and failovers.
+LONG_CONTRACT='on_postgres_pooler|addresses|simultaneous_try_acquires'
+
 # Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
 # selects it, and the last line selects all, so every test is in one part.
 BATCHES="load 1        binary(servers) & test(/wait::bursts|matrix::grid|stopped::thousands/)
 events      1        binary(servers) & test(/^redis::events::/)
-traffic     1        binary(servers) & test(/^contract::.*busy_traffic/)
+traffic     2        binary(servers) & test(/^contract::.*busy_traffic/)
 failovers   6        binary(servers) & test(/^soak::failover/)
 failovers   $WAITING binary(servers) & test(/on_sentinel|on_cluster|redis::topology|redis::witnesses/)
 soak-sets   $WAITING binary(servers) & test(/^soak::sets::/)
@@ -50,6 +54,7 @@ soak        $WAITING binary(servers) & test(/^soak::/)
 limits      $WAITING binary(servers) & test(/^process::limits::/)
 process     $WAITING binary(servers) & test(/^process::|rslock/)
 redis       $WAITING binary(servers) & test(/^redis::/)
+contract-long $WAITING binary(servers) & test(/^contract::.*($LONG_CONTRACT)/)
 contract    $WAITING binary(servers) & test(/^contract::/)
 order       $WAITING binary(servers) & test(/^order::/)
 stores      $WAITING binary(servers)
@@ -88,8 +93,9 @@ part_names() { cut -d ' ' -f 1 <<<"$PARTS"; }
 
 # prepare TIER TARGET_OPTION...: builds these test programs for the tier.
 prepare() {
-    if [ -z "${PREPARED:-}" ]; then
-        find_nextest
+    find_nextest
+    # The simulation needs no server.
+    if [[ -z ${PREPARED:-} && ${*:2} != "--test sim" ]]; then
         find_requirements
         PREPARED=yes
     fi
@@ -107,7 +113,7 @@ run_batches() {
     local part threads filter earlier='none()' status=0
     while read -r part threads filter; do
         if [ "$part" = "$1" ]; then
-            run_tests "$threads" "($filter) - ($earlier)" --profile full </dev/null || status=1
+            run_tests "$threads" "($filter) - ($earlier)" --profile "${NEXTEST_PROFILE:-full}" </dev/null || status=1
         fi
         earlier="$earlier | $filter"
     done <<<"$BATCHES"

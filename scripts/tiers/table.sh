@@ -31,11 +31,13 @@ begin_row() {
     echo "unfinished - $ROW_COMMIT" >"$TABLE/$ROW"
 }
 
+# as_minutes SECONDS
+as_minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
+
 # end_row RESULT
 end_row() {
-    local took=$((SECONDS - ROW_BEGAN))
     [ "$ROW_COMMIT" = "$(current_commit)" ] || ROW_COMMIT=${ROW_COMMIT%+}+
-    printf '%s %d:%02d %s\n' "$1" $((took / 60)) $((took % 60)) "$ROW_COMMIT" >"$TABLE/$ROW"
+    echo "$1 $(as_minutes $((SECONDS - ROW_BEGAN))) $ROW_COMMIT" >"$TABLE/$ROW"
 }
 
 # run_row NAME COMMAND...: a function ends at its first failure, as it would not in a condition.
@@ -55,15 +57,18 @@ run_row() {
 # has_passed ROW
 has_passed() { grep -qs '^passed ' "$TABLE/$1"; }
 
-# Fails unless every row has passed.
+# Fails unless every row has passed. The sum of the rows differs from the time of this run if rows have run side by side,
+# or in an earlier run.
 print_table() {
-    local row result took commit status=0
+    local row result took commit sum=0 status=0
     printf '\n%-18s %-11s %8s  %s\n' part result duration commit
     for row in $ROWS; do
         result="not run" took=- commit=-
         if [ -s "$TABLE/$row" ]; then read -r result took commit <"$TABLE/$row"; fi
         printf '%-18s %-11s %8s  %s\n' "$row" "$result" "$took" "$commit"
+        [ "$took" = - ] || sum=$((sum + ${took%:*} * 60 + 10#${took#*:}))
         has_passed "$row" || status=1
     done
+    printf '%-30s %8s\n' "sum of the rows" "$(as_minutes $sum)" "this run" "$(as_minutes $SECONDS)"
     return $status
 }

@@ -84,10 +84,10 @@ const RELEASE_MOCKS: &str = r#"
     unset $(git rev-parse --local-env-vars)
     export GIT_CONFIG_GLOBAL=/dev/null
     git init -q && git config user.name test && git config user.email test@example.com && echo target >.gitignore
-    for program in benches/setup "$work"/bin/{haproxy,nft,ip}; do mock "$program" true; done
+    for program in benches/setup "$work"/bin/{haproxy,nft,ip,chrt,ionice}; do mock "$program" true; done
     mock .ci/run '[ $1 != --steps ] || echo suite readme'
     mock scripts/test 'eval "$ON_TEST"'
-    mock scripts/bench 'echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
+    mock scripts/bench '[ $1 != --build ] || exit 0; echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
     check() {
         echo changed >>"$1" && git add -A && git commit -qm change
         scripts/release-check >"$work/log" 2>&1
@@ -106,10 +106,12 @@ fn release_check_repeats_only_outdated_rows() {
         ON_TEST='touch uncommitted' check CHANGELOG.md
         check code.rs
     "#;
-    let all = "suite readme manual races highest swarm simulation contract traffic failovers released \
-        scorecard-tests scorecard";
+    let all = "suite manual races readme lowest highest contract-long traffic failovers released \
+        swarm scorecard-tests simulation scorecard";
+    // An earlier pass of `highest` never counts.
     let expected = format!(
-        "1 {all}\n0 manual scorecard\n1\n0 readme manual\n0 suite readme manual\n1 manual\n0 {all}\n"
+        "1 {all}\n0 manual highest scorecard\n1\n0 manual readme highest\n0 suite manual readme highest\n\
+        1 manual highest\n0 {all}\n"
     );
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
 }
@@ -118,13 +120,99 @@ fn release_check_repeats_only_outdated_rows() {
 fn release_check_runs_named_rows_but_judges_all() {
     let script = r#"
         git add -A && git commit -qm start
-        for rows in 'swarm nonsense' 'swarm suite' ''; do
+        for rows in 'swarm nonsense' 'swarm suite' '' swarm highest; do
             scripts/release-check $rows >"$work/log" 2>&1
             echo $? $(sed -n 's/^==== //p' "$work/log" | head -n 4)
         done
     "#;
-    let expected = "2\n1 swarm suite\n0 readme manual races highest\n";
+    let expected = "2\n1 suite swarm\n0 manual races readme lowest\n1\n0 highest\n";
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn release_check_runs_manual_only_without_the_suite() {
+    let script = r#"
+        export ON_TEST='[ $3 != manual ] || echo ran >&3'
+        for file in code.rs README.md; do echo $file $(check $file 3>&1 | cut -d ' ' -f 1); done
+        mock .ci/run '[ $1 = --steps ] && echo suite'
+        echo failed suite $(check code.rs 3>&1 | cut -d ' ' -f 1)
+    "#;
+    let expected = "code.rs 0\nREADME.md ran 0\nfailed suite ran 1\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+/// `swarm` and `traffic` can pass only side by side. The scorecard must find the slowest background row finished.
+#[cfg(target_os = "linux")]
+#[test]
+fn release_check_overlaps_only_idle_rows() {
+    let script = r#"
+        rm "$work"/bin/{chrt,ionice} && mkfifo "$work/meeting"
+        export ON_TEST='echo $3 $(chrt -p $$ | grep -o SCHED_IDLE) $NEXTEST_PROFILE >>"$work/parts"
+            case $3 in
+                races) [ ! -e target/results/release/swarm ] ;;
+                swarm) timeout 60 cat "$work/meeting" ;;
+                traffic) timeout 60 tee "$work/meeting" ;;
+                simulation) sleep 1 ;;
+            esac'
+        mock scripts/bench '[ $1 = --build ] || grep -q ^passed target/results/release/simulation'
+        check code.rs | cut -c 1
+        grep ' ' "$work/parts"
+    "#;
+    let expected = "0\nswarm SCHED_IDLE background\nsimulation SCHED_IDLE background\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn release_check_fails_with_its_background() {
+    let script = r#"
+        ON_TEST='[ $3 != swarm ] || { echo the seed; false; }' check code.rs | cut -c 1
+        grep -c 'the seed' "$work/log"
+        mock "$work/bin/chrt" false
+        check code.rs | cut -c 1
+    "#;
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), "1\n1\n1\n");
+}
+
+/// The background row holds a pipe open, and would write to it if it were not ended.
+#[test]
+fn interrupted_release_check_ends_its_background() {
+    let script = r#"
+        git add -A && git commit -qm start && mkfifo "$work/meeting"
+        export ON_TEST='case $3 in
+            swarm) echo >"$work/meeting"; sleep 60; echo survived >&3 ;;
+            traffic) read _ <"$work/meeting"; kill -TERM $MAIN ;;
+        esac'
+        bash -c 'MAIN=$$ exec scripts/release-check swarm traffic scorecard' 3>&1 >"$work/log" 2>&1
+        echo $? $(awk '/^(swarm|scorecard) / { print $2 }' "$work/log")
+    "#;
+    let expected = "1 unfinished not\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn table_sums_the_durations() {
+    let script = r#"
+        . scripts/lib.sh && . scripts/tiers/table.sh && resume_table test 'a b c d'
+        echo passed 61:59 1 >"$TABLE/a"; echo FAILED 0:09 1 >"$TABLE/b"; echo unfinished - 1 >"$TABLE/c"
+        SECONDS=3000
+        print_table | tail -n 2 | tr -s ' ' | sed '$s/:..$//'
+    "#;
+    let expected = "sum of the rows 62:08\nthis run 50\n";
+    assert_prints(&[SANDBOX, script].concat(), expected);
+}
+
+/// The release check leaves the part `contract` to the suite, so no test of that part may depend on the tier.
+#[test]
+fn long_contract_tests_are_outside_the_part_contract() {
+    let script = r#"
+        WAITING=1 CORES=1 && . scripts/tiers/parts.sh
+        marked=$(awk '/fn [a-z_]+\(/ && !/^ / { name = $0 }
+            /pick\(|full\(\)/ { print FILENAME, name }
+            /tier\(full/ { print FILENAME, $0 }' tests/servers/contract/*.rs)
+        grep -c simultaneous_try <<<"$marked"
+        grep -vE "$LONG_CONTRACT|busy_traffic|on_sentinel|on_cluster" <<<"$marked"
+    "#;
+    assert_prints(script, "1\n");
 }
 
 /// A part that was renamed would otherwise fail only at the next release.
