@@ -84,10 +84,10 @@ const RELEASE_MOCKS: &str = r#"
     unset $(git rev-parse --local-env-vars)
     export GIT_CONFIG_GLOBAL=/dev/null
     git init -q && git config user.name test && git config user.email test@example.com && echo target >.gitignore
-    for program in benches/setup "$work"/bin/{haproxy,nft,ip}; do mock "$program" true; done
+    for program in benches/setup "$work"/bin/{haproxy,nft,ip,chrt,ionice}; do mock "$program" true; done
     mock .ci/run '[ $1 != --steps ] || echo suite readme'
     mock scripts/test 'eval "$ON_TEST"'
-    mock scripts/bench 'echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
+    mock scripts/bench '[ $1 != --build ] || exit 0; echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
     check() {
         echo changed >>"$1" && git add -A && git commit -qm change
         scripts/release-check >"$work/log" 2>&1
@@ -106,10 +106,12 @@ fn release_check_repeats_only_outdated_rows() {
         ON_TEST='touch uncommitted' check CHANGELOG.md
         check code.rs
     "#;
-    let all = "suite readme manual races highest swarm simulation contract traffic failovers released \
-        scorecard-tests scorecard";
+    let all = "suite manual races readme lowest highest contract-long traffic failovers released \
+        swarm scorecard-tests simulation scorecard";
+    // An earlier pass of `highest` never counts.
     let expected = format!(
-        "1 {all}\n0 manual scorecard\n1\n0 readme manual\n0 suite readme manual\n1 manual\n0 {all}\n"
+        "1 {all}\n0 manual highest scorecard\n1\n0 manual readme highest\n0 suite manual readme highest\n\
+        1 manual highest\n0 {all}\n"
     );
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
 }
@@ -118,13 +120,99 @@ fn release_check_repeats_only_outdated_rows() {
 fn release_check_runs_named_rows_but_judges_all() {
     let script = r#"
         git add -A && git commit -qm start
-        for rows in 'swarm nonsense' 'swarm suite' ''; do
+        for rows in 'swarm nonsense' 'swarm suite' '' swarm highest; do
             scripts/release-check $rows >"$work/log" 2>&1
             echo $? $(sed -n 's/^==== //p' "$work/log" | head -n 4)
         done
     "#;
-    let expected = "2\n1 swarm suite\n0 readme manual races highest\n";
+    let expected = "2\n1 suite swarm\n0 manual races readme lowest\n1\n0 highest\n";
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn release_check_runs_manual_only_without_the_suite() {
+    let script = r#"
+        export ON_TEST='[ $3 != manual ] || echo ran >&3'
+        for file in code.rs README.md; do echo $file $(check $file 3>&1 | cut -d ' ' -f 1); done
+        mock .ci/run '[ $1 = --steps ] && echo suite'
+        echo failed suite $(check code.rs 3>&1 | cut -d ' ' -f 1)
+    "#;
+    let expected = "code.rs 0\nREADME.md ran 0\nfailed suite ran 1\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+/// `swarm` and `traffic` can pass only side by side. The scorecard must find the slowest background row finished.
+#[cfg(target_os = "linux")]
+#[test]
+fn release_check_overlaps_only_idle_rows() {
+    let script = r#"
+        rm "$work"/bin/{chrt,ionice} && mkfifo "$work/meeting"
+        export ON_TEST='echo $3 $(chrt -p $$ | grep -o SCHED_IDLE) $NEXTEST_PROFILE >>"$work/parts"
+            case $3 in
+                races) [ ! -e target/results/release/swarm ] ;;
+                swarm) timeout 60 cat "$work/meeting" ;;
+                traffic) timeout 60 tee "$work/meeting" ;;
+                simulation) sleep 1 ;;
+            esac'
+        mock scripts/bench '[ $1 = --build ] || grep -q ^passed target/results/release/simulation'
+        check code.rs | cut -c 1
+        grep ' ' "$work/parts"
+    "#;
+    let expected = "0\nswarm SCHED_IDLE background\nsimulation SCHED_IDLE background\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn release_check_fails_with_its_background() {
+    let script = r#"
+        ON_TEST='[ $3 != swarm ] || { echo the seed; false; }' check code.rs | cut -c 1
+        grep -c 'the seed' "$work/log"
+        mock "$work/bin/chrt" false
+        check code.rs | cut -c 1
+    "#;
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), "1\n1\n1\n");
+}
+
+/// The background row holds a pipe open, and would write to it if it were not ended.
+#[test]
+fn interrupted_release_check_ends_its_background() {
+    let script = r#"
+        git add -A && git commit -qm start && mkfifo "$work/meeting"
+        export ON_TEST='case $3 in
+            swarm) echo >"$work/meeting"; sleep 60; echo survived >&3 ;;
+            traffic) read _ <"$work/meeting"; kill -TERM $MAIN ;;
+        esac'
+        bash -c 'MAIN=$$ exec scripts/release-check swarm traffic scorecard' 3>&1 >"$work/log" 2>&1
+        echo $? $(awk '/^(swarm|scorecard) / { print $2 }' "$work/log")
+    "#;
+    let expected = "1 unfinished not\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn table_sums_the_durations() {
+    let script = r#"
+        . scripts/lib.sh && . scripts/tiers/table.sh && resume_table test 'a b c d'
+        echo passed 61:59 1 >"$TABLE/a"; echo FAILED 0:09 1 >"$TABLE/b"; echo unfinished - 1 >"$TABLE/c"
+        SECONDS=3000
+        print_table | tail -n 2 | tr -s ' ' | sed '$s/:..$//'
+    "#;
+    let expected = "sum of the rows 62:08\nthis run 50\n";
+    assert_prints(&[SANDBOX, script].concat(), expected);
+}
+
+/// The release check leaves the part `contract` to the suite, so no test of that part may depend on the tier.
+#[test]
+fn long_contract_tests_are_outside_the_part_contract() {
+    let script = r#"
+        WAITING=1 CORES=1 && . scripts/tiers/parts.sh
+        marked=$(awk '/fn [a-z_]+\(/ && !/^ / { name = $0 }
+            /pick\(|full\(\)/ { print FILENAME, name }
+            /tier\(full/ { print FILENAME, $0 }' tests/servers/contract/*.rs)
+        grep -c simultaneous_try <<<"$marked"
+        grep -vE "$LONG_CONTRACT|busy_traffic|on_sentinel|on_cluster" <<<"$marked"
+    "#;
+    assert_prints(script, "1\n");
 }
 
 /// A part that was renamed would otherwise fail only at the next release.
@@ -209,6 +297,7 @@ fn cluster_refuses_a_path_as_its_port() {
 #[test]
 fn cluster_spares_the_process_of_a_stale_pid() {
     let script = r#"
+        echo 'port_taken() { false; }' >>scripts/lib.sh
         mkdir -p target/cluster/24800/1/data && mkfifo ready never
         (exec -a 'redis-server 127.0.0.1:24800' bash -c 'echo >ready; read -t 60 <>never') &
         echo $! >target/cluster/24800/1/pid && read <ready
@@ -303,12 +392,128 @@ fn moved_clone_is_told_to_run_compose_down() {
         scripts/cluster up && cd .. && mkdir moved && mv clone moved && cd moved/clone
         for words in 'kill 1' up down; do cluster $words && said '"[^"]*docker compose down"'; done
     "#;
-    let expected = ["kill 1: 1", "up: 1", "down: 0"].map(|outcome| {
+    let expected = ["kill 1: 1", "up: 1", "down: 1"].map(|outcome| {
         format!("{outcome} / 5 running\n\"COMPOSE_PROJECT_NAME=clone docker compose down\"\n")
     });
     assert_prints(
         &[SANDBOX, ENGINE_MOCKS, script].concat(),
         &expected.concat(),
+    );
+}
+
+/// Adds the volumes of the nodes to the engine, as files in `$work/volumes`. `$BEFORE` runs before each call.
+/// `down` prints the script's status, the states of the containers, and the volumes.
+const VOLUME_MOCKS: &str = r#"
+    mkdir "$work/volumes" && mv "$work/bin/docker" "$work/bin/containers"
+    mock "$work/bin/docker" 'eval "$BEFORE"
+        case "$1 $2" in
+            "volume ls") ls "$work/volumes" ;;
+            "volume rm") shift 2 && cd "$work/volumes" && rm "$@" ;;
+            *) exec containers "$@" ;;
+        esac'
+    fill() { for n in 1 2 3; do echo ${1:-running} >"$work/engine/node$n"; done; touch "$work/volumes/clone_node1"; }
+    down() { echo $(cluster down) / $(ls "$work/volumes"); }
+"#;
+
+/// The engine still removes the containers of an interrupted `down`, so each list is outdated when it is inspected.
+#[test]
+fn cluster_down_outlasts_vanishing_containers() {
+    let script = r#"
+        fill
+        BEFORE='[ $1 != inspect ] || { rm "$work/engine/$4"; exit 1; }' down
+    "#;
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, "down: 0 / /\n");
+}
+
+/// The containers are stopped, so no port shows them.
+#[test]
+fn cluster_down_fails_if_nodes_or_volumes_stay() {
+    let script = r#"
+        for ignored in nothing 'rm *' 'volume rm *'; do
+            fill exited
+            BEFORE="case \$* in ${ignored// /?}) exit ;; esac" down
+        done
+        # Local nodes excuse only an engine that does not answer at all.
+        for refused in 'inspect*' 'volume*' '*'; do
+            fill exited && mkdir -p target/cluster/7101
+            BEFORE="case \$* in $refused) exit 1 ;; esac" down
+        done
+        BEFORE='exit 1' down
+        BEFORE='exit 1' QUORUMLOCK_CLUSTER=processes down
+    "#;
+    let expected = "down: 0 / /\n\
+        down: 1 / 3 exited /\n\
+        down: 1 / / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 0 / 3 exited / clone_node1\n\
+        down: 1 / 3 exited / clone_node1\n\
+        down: 0 / 3 exited / clone_node1\n";
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, expected);
+}
+
+#[test]
+fn cluster_down_spares_what_may_be_foreign() {
+    let script = r#"
+        fill exited
+        MADE_IN=$work COMPOSE_PROJECT_NAME=clone down
+        rm "$work"/engine/*
+        COMPOSE_PROJECT_NAME=clone down && said 'volumes stay'
+        down
+    "#;
+    let expected =
+        "down: 1 / 3 exited / clone_node1\ndown: 1 / / clone_node1\nvolumes stay\ndown: 0 / /\n";
+    let script = [SANDBOX, ENGINE_MOCKS, VOLUME_MOCKS, script].concat();
+    assert_prints(&script, expected);
+}
+
+/// `cargo clean` removes the pid files of local nodes, and only their ports then show them.
+#[test]
+fn cluster_down_fails_while_a_port_is_in_use() {
+    let script = r#"
+        echo 'port_taken() { [ $1 = "$TAKEN" ]; }' >>scripts/lib.sh
+        for mode in '' processes; do
+            TAKEN=7103 QUORUMLOCK_CLUSTER=$mode cluster down && said 'in use: .*'
+            TAKEN=7106 QUORUMLOCK_CLUSTER=$mode cluster down
+        done
+        TAKEN=7206 cluster --sentinel down
+        mkdir -p target/cluster/7101/6 && TAKEN=7106 cluster down
+    "#;
+    let expected =
+        "down: 1 /\nin use: 7103\ndown: 0 /\n".repeat(2) + "--sentinel down: 1 /\ndown: 1 /\n";
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), &expected);
+}
+
+/// Without its pid file, the user who may end the node could no longer find it.
+#[test]
+fn cluster_down_keeps_the_files_of_a_node_that_it_cannot_end() {
+    let script = r#"
+        echo 'kill() { false; }' >>scripts/lib.sh
+        node=$PWD/target/cluster/7101/1 && mkdir -p "$node/data" && mkfifo "$node"/data/{ready,never}
+        (cd "$node/data" && exec -a 'redis-server 127.0.0.1:7101' bash -c 'echo >ready; read -t 60 <>never') &
+        echo $! >"$node/pid" && read <"$node/data/ready"
+        cluster down && said 'cannot be ended' && ls "$node/pid" | wc -l | xargs
+        kill $!
+    "#;
+    let expected = "down: 1 /\ncannot be ended\n1\n";
+    assert_prints(&[SANDBOX, ENGINE_MOCKS, script].concat(), expected);
+}
+
+/// The machine has the command `docker`, but neither an engine nor a server.
+#[test]
+fn demo_in_memory_needs_no_engine_to_clean_up() {
+    let script = r#"
+        echo 'server_here() { false; }' >>scripts/lib.sh
+        mkdir -p target/debug && mock target/debug/nightly_job 'echo ran $1'
+        unset QUORUMLOCK_SERVER
+        REFUSE='*' QUORUMLOCK_INSTALL=no TMPDIR=$work scripts/demo >"$work/out"
+        echo $? $(grep ^ran "$work/out")
+    "#;
+    assert_prints(
+        &[SANDBOX, ENGINE_MOCKS, script].concat(),
+        "0 ran in-memory\n",
     );
 }
 
@@ -330,6 +535,16 @@ fn demo_removes_only_abandoned_nodes() {
     let expected = "beside a demo: down 7401 down 7411 down 7411 down 7401\n\
         after SIGKILL: down 7401 down 7401\n\
         beside a cluster: down 7411 down 7411\n";
+    assert_prints(&[SANDBOX, DEMO_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn demo_fails_if_its_nodes_stay() {
+    let script = r#"
+        demo 'export ON_DOWN="exit 1"' >/dev/null
+        echo $? target/cluster/*
+    "#;
+    let expected = "1 target/cluster/7401.owner\n";
     assert_prints(&[SANDBOX, DEMO_MOCKS, script].concat(), expected);
 }
 
