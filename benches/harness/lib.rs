@@ -1,4 +1,5 @@
-//! The code that all benchmarks share. Each benchmark prints its tables for `docs/performance.md`.
+//! The code that all benchmarks share. Each benchmark prints its tables for `docs/performance.md`, or for the page
+//! beside it.
 //!
 //! ```text
 //! library.rs   one interface to this checkout, the last release and rslock

@@ -170,7 +170,7 @@ fn print_table(
 
 pub fn print_outages(runs: &[Run]) {
     print_table(runs, &Library::ALL, &COLUMNS, |_| true);
-    println!("\nFor docs/performance.md:");
+    println!("\nFor benches/outages/RESULTS.md:");
     print_table(runs, &[Today, Rslock], &COLUMNS[..PUBLISHED], |case| {
         !matches!(Row::of(case), Row::Healthy | Row::Witnessed | Row::Tuned)
     });

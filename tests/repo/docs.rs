@@ -7,20 +7,17 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The path and the text of each Markdown page in docs/, and of the pages on adding a store, the examples and cron.
+/// The path and the text of each Markdown page in docs/, benches/ and examples/, and of the page on adding a store.
 fn pages() -> Vec<(PathBuf, String)> {
-    let folders = ["docs", "docs/stores", "docs/internals"].into_iter();
-    let pages = folders.flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
-    let pages = pages.map(|page| page.unwrap().path());
-    let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
-    let others = [
-        ".github/ADDING_A_STORE.md",
-        "examples/README.md",
-        "examples/crontab.md",
-    ];
-    pages
-        .chain(others.map(|page| root().join(page)))
-        .map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
+    let folders = ["docs/", "benches/", "examples/"];
+    let is_page = |name: &str| {
+        name.ends_with(".md") && folders.iter().any(|folder| name.starts_with(folder))
+            || name == ".github/ADDING_A_STORE.md"
+    };
+    let files = crate::tidy::files().into_iter();
+    files
+        .filter(|(name, _)| is_page(name))
+        .map(|(name, text)| (root().join(name), text))
         .collect()
 }
 
