@@ -114,12 +114,13 @@ fn alerts_use_existing_label_values() {
 
 #[test]
 fn docs_list_exactly_the_existing_metrics() {
+    // The list is in the API documentation, to which the manual links.
+    let list = read("src/metrics.rs");
+    for name in quorumlock::metrics::names() {
+        assert!(list.contains(&format!("`{name}`")), "{name}");
+    }
     for page in ["src/metrics.rs", "docs/operations.md"] {
-        let text = read(page);
-        for name in quorumlock::metrics::names() {
-            assert!(text.contains(&format!("`{name}`")), "{page}: {name}");
-        }
-        assert_eq!(unknown_names(&text), Vec::<String>::new(), "{page}");
+        assert_eq!(unknown_names(&read(page)), Vec::<String>::new(), "{page}");
     }
 }
 

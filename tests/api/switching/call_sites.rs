@@ -9,6 +9,7 @@ use quorumlock::testing::Cluster;
 use quorumlock::{Client, Config, Guard, Jitter, Lock, Loss, RunError};
 use tokio::time::{Instant, sleep};
 
+use super::named_locks::NamedLocks;
 use super::recipes::*;
 
 const fn secs(secs: u64) -> Duration {

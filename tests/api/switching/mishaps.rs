@@ -11,6 +11,7 @@ use quorumlock::testing::Cluster;
 use tokio::join;
 use tokio::time::sleep;
 
+use super::named_locks::NamedLocks;
 use super::recipes::*;
 
 const SECOND: Duration = Duration::from_secs(1);

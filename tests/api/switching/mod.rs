@@ -3,6 +3,7 @@
 mod call_sites;
 mod heartbeat;
 mod mishaps;
+mod named_locks;
 mod recipes;
 
 use std::time::Duration;
@@ -11,15 +12,19 @@ use quorumlock::RestartGuard;
 use quorumlock::testing::{Cluster, Node};
 use tokio::time::sleep;
 
+use self::named_locks::NamedLocks;
+
 #[test]
 fn page_shows_the_tested_code() {
     let page = include_str!("../../../docs/switching.md");
     let blocks: Vec<_> = page.split("```rust").skip(1).collect();
-    assert!(blocks.len() >= 7);
+    assert!(blocks.len() >= 6);
     for block in blocks {
         let (code, _) = block.split_once("```").unwrap();
         assert!(include_str!("recipes.rs").contains(code), "{code}");
     }
+    let (_, code) = include_str!("named_locks.rs").split_once("\n\n").unwrap();
+    assert!(include_str!("../../../examples/named_locks.md").contains(code));
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,7 +39,7 @@ async fn outage_is_neither_locked_nor_free() {
 #[tokio::test(start_paused = true)]
 async fn unlock_fails_only_for_a_lost_lock() {
     let cluster = Cluster::with_tokio_clock(3);
-    let (client, locks) = (cluster.client(), recipes::NamedLocks::default());
+    let (client, locks) = (cluster.client(), NamedLocks::default());
     let ttl = Duration::from_secs(10);
     assert!(locks.lock(&client, "job", ttl).await.unwrap());
     sleep(2 * ttl).await;
@@ -49,7 +54,7 @@ async fn unlock_fails_only_for_a_lost_lock() {
 #[tokio::test(start_paused = true)]
 async fn late_unlock_frees_a_successor_only_by_name() {
     let cluster = Cluster::with_tokio_clock(3);
-    let (client, locks) = (cluster.client(), recipes::NamedLocks::default());
+    let (client, locks) = (cluster.client(), NamedLocks::default());
     let ttl = Duration::from_secs(10);
     let late_guard = client.lock("job").auto_extend(false).await.unwrap();
     for _task in ["late", "successor"] {

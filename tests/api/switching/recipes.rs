@@ -1,13 +1,9 @@
 //! The code of docs/switching.md, and the calls that its text describes.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorumlock::{Client, Config, Guard, Lock, LockState, RestartGuard};
-use quorumlock::{ReleaseError, RenewTicketError};
-use tokio::sync::Mutex;
+use quorumlock::{Client, Config, Guard, Lock, LockState, RenewTicketError, RestartGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub async fn try_lock(lock: Lock) -> Result<Option<Guard>> {
@@ -29,38 +25,6 @@ pub fn like_rslock(config: Config) -> Config {
 pub async fn may_send_alert(client: &Client) -> Result<bool> {
     let cooldown = client.lock("alert").at_least(Duration::from_secs(300));
     Ok(try_lock(cooldown.long_leases(true)).await?.is_some())
-}
-
-#[derive(Default)]
-pub struct NamedLocks(Mutex<HashMap<String, Arc<Guard>>>);
-
-impl NamedLocks {
-    pub async fn lock(&self, client: &Client, name: &str, ttl: Duration) -> Result<bool> {
-        let lock = client.lock(name).ttl(ttl).long_leases(true);
-        let Some(guard) = try_lock(lock.auto_extend(false)).await? else {
-            return Ok(false);
-        };
-        let mut guards = self.0.lock().await;
-        guards.retain(|_, guard| guard.is_held());
-        guards.insert(name.to_owned(), Arc::new(guard));
-        Ok(true)
-    }
-
-    pub async fn renew(&self, name: &str) -> Result<()> {
-        let guard = self.0.lock().await.get(name).cloned();
-        Ok(guard.context("not locked here")?.extend().await?)
-    }
-
-    pub async fn unlock(&self, name: &str) -> Result<()> {
-        let guard = self.0.lock().await.remove(name);
-        // If a renewal still has the guard, it releases the lock by dropping it.
-        if let Some(guard) = Arc::into_inner(guard.context("not locked here")?)
-            && let Err(lost @ ReleaseError::Lost(_)) = guard.release().await
-        {
-            return Err(lost.into());
-        }
-        Ok(())
-    }
 }
 
 pub async fn lock_for_token(lock: Lock) -> Result<Option<String>> {

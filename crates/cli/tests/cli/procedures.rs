@@ -43,7 +43,8 @@ fn script(heading: &str) -> String {
 fn block(heading: &str) -> String {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let read = |page| fs::read_to_string(docs.join(page)).unwrap();
-    let pages = ["operations.md", "stores/zookeeper.md"].map(read).concat();
+    let pages = ["operations.md", "stores/replicas.md", "stores/zookeeper.md"];
+    let pages = pages.map(read).concat();
     let (_, section) = pages.split_once(&format!("## {heading}\n")).expect(heading);
     let (_, block) = section.split_once("```sh\n").unwrap();
     block.split_once("```").unwrap().0.to_owned()
