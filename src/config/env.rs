@@ -54,6 +54,9 @@ impl Config {
     /// Words and units may have any letter case. A duration is `90s`, `1m 30s`, `PT1M30S` or `00:01:30`,
     /// a boolean may be `yes`, `on` or `1`, and `drift.factor` may be `2%`.
     ///
+    /// Escapes such as `\u0026` are decoded only if `nodes` is a valid JSON array, here as in a file. Otherwise an escape
+    /// is refused in the host or path, or if it hides a parameter. A password's backslash stands for itself.
+    ///
     /// An unknown variable that begins with `QUORUMLOCK_` is not an error. It is reported by [`Config::warnings`].
     ///
     /// # Errors

@@ -245,7 +245,8 @@ impl Job {
     /// Dropping the future drops the work and releases the lock, like a failure of the work.
     ///
     /// # Round trips
-    /// One to skip a tick that is done. Six to run it.
+    /// One to skip a tick that is done, and six to run it. Either way the call waits for every node's copy of the mark,
+    /// so a slow or hung node can add one `node_timeout`.
     pub async fn run<T, E, F, W>(self, work: F) -> Result<Result<Option<T>, E>, JobError>
     where
         F: FnOnce(Held) -> W,
