@@ -1,9 +1,9 @@
-//! The database: seats, bookings, and the highest fencing token seen for each seat.
+//! The database: seats, reservations, bookings, and the highest fencing token seen for each seat.
 
 use quorumlock::FencingToken;
 use quorumlock::fence::{Stale, postgres};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::{Client, NoTls, Transaction};
 
 use crate::Failure;
 use crate::crowd;
@@ -32,6 +32,12 @@ impl Theatre {
                  seat int NOT NULL UNIQUE REFERENCES seat, -- the last line
                  buyer text NOT NULL
              );
+             CREATE TABLE reservation (
+                 seat int REFERENCES seat,
+                 token bigint,
+                 booked boolean, -- null until its payment has been handled
+                 PRIMARY KEY (seat, token)
+             );
              INSERT INTO seat SELECT generate_series(1, {seats});"
         );
         client.batch_execute(&tables).await?;
@@ -39,7 +45,7 @@ impl Theatre {
         Ok(theatre)
     }
 
-    /// The total number of seats: one for each scripted scene, plus the seats for the concurrent buyers.
+    /// The total number of seats: those of the scripted scenes, plus the seats for the concurrent buyers.
     pub fn seats(&self) -> i32 {
         scenes::SEATS + crowd::SEATS
     }
@@ -88,6 +94,10 @@ pub enum Booking {
     TokenRefused(Stale),
     /// The seat was sold by a writer that used neither the lock nor a token.
     ConstraintRefused,
+    /// An earlier notice of the same payment was refused.
+    RefusedBefore,
+    /// The token has not reserved this seat.
+    NotReserved,
 }
 
 /// The seat's resource name, which is used both for its lock and for its row in the table of fencing tokens.
@@ -96,7 +106,7 @@ pub fn name(seat: i32) -> String {
 }
 
 impl Hall {
-    /// Records the seat's new token, so that no older token can book it, and returns whether the seat is free. Both
+    /// Records the seat's new token, so that no older token can book it, and reserves the seat if it is free. Both
     /// happen in one transaction, so a holder of an older token cannot change the result afterwards.
     pub async fn begin(&mut self, seat: i32, token: FencingToken) -> Result<Seat, Failure> {
         let transaction = self.client.transaction().await?;
@@ -107,36 +117,50 @@ impl Hall {
         }
         let query = "SELECT FROM booking WHERE seat = $1";
         let sold = transaction.query_opt(query, &[&seat]).await?;
+        if sold.is_some() {
+            return Ok(Seat::Sold);
+        }
+        let insert = "INSERT INTO reservation (seat, token) VALUES ($1, $2)";
+        let token = i64::try_from(token)?;
+        transaction.execute(insert, &[&seat, &token]).await?;
         transaction.commit().await?;
-        Ok(if sold.is_some() {
-            Seat::Sold
-        } else {
-            Seat::Free
-        })
+        Ok(Seat::Free)
     }
 
-    /// Checks the token and books the seat in one transaction.
+    /// Books the seat for a reservation, and stores the outcome in the same transaction. A repeated call gets that
+    /// outcome again, even if the seat has been returned since.
     pub async fn book(
         &mut self,
         seat: i32,
         buyer: &str,
         token: FencingToken,
     ) -> Result<Booking, Failure> {
+        let number = i64::try_from(token)?;
         let transaction = self.client.transaction().await?;
-        match postgres::check(&transaction, name(seat), token).await {
-            Ok(()) => {}
-            Err(postgres::Error::Stale(stale)) => return Ok(Booking::TokenRefused(stale)),
-            Err(error) => return Err(error.into()),
+        // The token check alone would accept a newer token of another seat. The row lock orders simultaneous calls.
+        let query = "SELECT booked FROM reservation WHERE seat = $1 AND token = $2 FOR UPDATE";
+        let reservation = transaction.query_opt(query, &[&seat, &number]).await?;
+        match reservation.map(|row| row.get(0)) {
+            None => return Ok(Booking::NotReserved),
+            Some(Some(true)) => return Ok(Booking::Done),
+            Some(Some(false)) => return Ok(Booking::RefusedBefore),
+            Some(None) => {}
         }
-        let insert = "INSERT INTO booking (seat, buyer) VALUES ($1, $2)";
-        match transaction.execute(insert, &[&seat, &buyer]).await {
-            Ok(_) => transaction.commit().await?,
-            Err(error) if error.code() == Some(&SqlState::UNIQUE_VIOLATION) => {
-                return Ok(Booking::ConstraintRefused);
-            }
-            Err(error) => return Err(error.into()),
-        }
-        Ok(Booking::Done)
+        let booking = insert_booking(&transaction, seat, buyer, token).await?;
+        let booked = matches!(booking, Booking::Done);
+        let update = "UPDATE reservation SET booked = $3 WHERE seat = $1 AND token = $2";
+        transaction
+            .execute(update, &[&seat, &number, &booked])
+            .await?;
+        transaction.commit().await?;
+        Ok(booking)
+    }
+
+    /// The buyer of the seat, if it is sold.
+    pub async fn buyer(&self, seat: i32) -> Result<Option<String>, Failure> {
+        let query = "SELECT buyer FROM booking WHERE seat = $1";
+        let row = self.client.query_opt(query, &[&seat]).await?;
+        Ok(row.map(|row| row.get(0)))
     }
 
     /// Sells a seat without a lock or token, like legacy code that predates the locks.
@@ -149,6 +173,13 @@ impl Hall {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Cancels the booking of a seat that its buyer returns.
+    pub async fn take_back(&self, seat: i32) -> Result<(), Failure> {
+        let delete = "DELETE FROM booking WHERE seat = $1";
+        self.client.execute(delete, &[&seat]).await?;
+        Ok(())
     }
 
     /// The seats that nobody has booked.
@@ -164,4 +195,23 @@ impl Hall {
         let rows = self.client.query(query, &[]).await?;
         Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
+}
+
+/// Checks the token and inserts the booking. A refusal leaves the transaction usable.
+async fn insert_booking(
+    transaction: &Transaction<'_>,
+    seat: i32,
+    buyer: &str,
+    token: FencingToken,
+) -> Result<Booking, Failure> {
+    match postgres::check(transaction, name(seat), token).await {
+        Ok(()) => {}
+        Err(postgres::Error::Stale(stale)) => return Ok(Booking::TokenRefused(stale)),
+        Err(error) => return Err(error.into()),
+    }
+    let insert = "INSERT INTO booking (seat, buyer) VALUES ($1, $2) ON CONFLICT (seat) DO NOTHING";
+    if transaction.execute(insert, &[&seat, &buyer]).await? == 0 {
+        return Ok(Booking::ConstraintRefused);
+    }
+    Ok(Booking::Done)
 }

@@ -25,6 +25,8 @@
 //!   that sends no token;
 //! - the **unique constraint** refuses any second booking, even one made without lock or token.
 //!
+//! Payments are only simulated, so this is no model for charges or refunds.
+//!
 //! The example works in a schema of its own, which it drops at the end. It exits with 0 only if no seat was sold twice,
 //! every abandoned seat was sold in the end, and every layer has rejected at least one purchase.
 

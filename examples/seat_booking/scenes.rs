@@ -1,4 +1,4 @@
-//! Scripted scenes, one for each thing that can go wrong. Each scene uses a different seat.
+//! Scripted scenes, one for each thing that can go wrong. Each scene has its own seats.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,8 @@ use crate::database::{Booking, Theatre};
 use crate::shop::{LEASE, Outcome, Reserved, Shop};
 use crate::tally::Tally;
 
-/// The number of seats that the scenes use, one each.
-pub const SEATS: i32 = 4;
+/// The number of seats that the scenes use.
+pub const SEATS: i32 = 8;
 
 /// The lease in scenes where it must not expire, however slow the machine is.
 const PLENTY: Duration = Duration::from_secs(20);
@@ -27,7 +27,11 @@ pub async fn play(theatre: &Theatre, client: &Client, tally: &mut Tally) -> Resu
     the_box_office(&mut shop, tally).await?;
     shop.lease = LEASE;
     the_late_payment(&mut shop, tally).await?;
-    the_abandoned_seat(&mut shop, tally).await
+    the_abandoned_seat(&mut shop, tally).await?;
+    shop.lease = PLENTY;
+    the_repeated_requests(&mut shop, tally).await?;
+    the_returned_seat(&mut shop, tally).await?;
+    the_wrong_seat(&mut shop, tally).await
 }
 
 async fn while_somebody_pays(shop: &mut Shop, tally: &mut Tally) -> Result<(), Failure> {
@@ -85,6 +89,53 @@ async fn the_abandoned_seat(shop: &mut Shop, tally: &mut Tally) -> Result<(), Fa
     println!("  After {waited:.0?} the seat is his; it was kept for {LEASE:.0?} at most.");
     tally.abandoned += 1;
     sell(shop, 4, "bob", bob, tally).await
+}
+
+async fn the_repeated_requests(shop: &mut Shop, tally: &mut Tally) -> Result<(), Failure> {
+    println!("Seat 5: Ada has paid. The bank repeats its notice, and her browser its request.");
+    // The lock stays taken throughout, so only the database can give the right answers.
+    let ada = reserved(shop.reserve(5).await?)?;
+    let token = ada.fencing_token();
+    tally.note(5, "ada", &shop.paid(5, "ada", token).await?);
+    let Outcome::Booked = shop.paid(5, "ada", token).await? else {
+        return Err("ada has both seat 5 and a refund".into());
+    };
+    let Outcome::Booked = shop.buy(5, "ada", ready(())).await? else {
+        return Err("ada was not told that she has seat 5".into());
+    };
+    let Outcome::Sold = shop.buy(5, "bob", ready(())).await? else {
+        return Err("bob was not told that seat 5 is sold".into());
+    };
+    println!("  She keeps the seat, and Bob is told that it is sold.");
+    Ok(())
+}
+
+async fn the_returned_seat(shop: &mut Shop, tally: &mut Tally) -> Result<(), Failure> {
+    println!("Seat 6: Ada is refunded. The seat is returned, and the bank repeats its notice.");
+    let ada = reserved(shop.reserve(6).await?)?;
+    let token = ada.fencing_token();
+    shop.hall.sell_by_hand(6, "cyd").await?;
+    tally.note(6, "ada", &shop.paid(6, "ada", token).await?);
+    shop.hall.take_back(6).await?;
+    let Outcome::Refund(_) = shop.paid(6, "ada", token).await? else {
+        return Err("ada has both a refund and seat 6".into());
+    };
+    println!("  The first outcome stands, and the seat is on sale again.");
+    drop(ada);
+    let bob = reserved(shop.wait_for(6).await?)?;
+    sell(shop, 6, "bob", bob, tally).await
+}
+
+async fn the_wrong_seat(shop: &mut Shop, tally: &mut Tally) -> Result<(), Failure> {
+    println!("Seats 7 and 8: a notice for Bob's seat carries the newer token of Ada's.");
+    let bob = reserved(shop.reserve(7).await?)?;
+    let ada = reserved(shop.reserve(8).await?)?;
+    let Outcome::Refund(_) = shop.paid(7, "ada", ada.fencing_token()).await? else {
+        return Err("the token of seat 8 bought seat 7".into());
+    };
+    println!("  It is refused, because that token has not reserved this seat.");
+    sell(shop, 7, "bob", bob, tally).await?;
+    sell(shop, 8, "ada", ada, tally).await
 }
 
 /// The buyer pays at once, while the seat is still reserved.

@@ -36,7 +36,8 @@ pub enum Outcome {
     Sold,
     /// The lock nodes are unavailable, so no purchase can start. This buyer has not paid.
     Later,
-    /// The buyer has paid but does not get the seat, and is refunded.
+    /// The buyer has paid but does not get the seat, and is owed one refund, however often this is returned. Making that
+    /// refund is outside this example.
     Refund(Booking),
     /// The reservation expired. The payment may still arrive: see [`Shop::paid`].
     TimeUp(FencingToken),
@@ -91,6 +92,12 @@ impl Shop {
         buyer: &str,
         payment: impl Future<Output = ()> + Unpin,
     ) -> Result<Outcome, Failure> {
+        // The database decides, so ask it first. A sold seat's lock can still be taken, and its nodes can be down.
+        match self.hall.buyer(seat).await? {
+            Some(owner) if owner == buyer => return Ok(Outcome::Booked),
+            Some(_) => return Ok(Outcome::Sold),
+            None => {}
+        }
         let guard = match self.reserve(seat).await? {
             Reserved::Yes(guard) => guard,
             Reserved::Busy => return Ok(Outcome::Busy),
@@ -111,7 +118,7 @@ impl Shop {
     }
 
     /// Handles the bank's notice of a payment, which carries the seat and the token from the bill. The lock may have
-    /// expired long ago, so the token decides whether the booking succeeds.
+    /// expired long ago, so the token decides whether the booking succeeds. A repeated notice gets the same outcome.
     pub async fn paid(
         &mut self,
         seat: i32,

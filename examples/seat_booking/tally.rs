@@ -14,7 +14,7 @@ pub struct Tally {
     pub lock_refused: u32,
     pub token_refused: u32,
     pub constraint_refused: u32,
-    /// Buyers who got the lock and then found the seat sold.
+    /// Buyers who found the seat sold, before or after they got the lock.
     pub seen_sold: u32,
     /// Seats that nobody paid for in time, and that others could buy again.
     pub abandoned: u32,
@@ -29,8 +29,8 @@ impl Tally {
             Outcome::Busy => self.lock_refused += 1,
             Outcome::Sold => self.seen_sold += 1,
             Outcome::Refund(Booking::TokenRefused(_)) => self.token_refused += 1,
-            Outcome::Refund(_) => self.constraint_refused += 1,
-            Outcome::TimeUp(_) | Outcome::Later => {}
+            Outcome::Refund(Booking::ConstraintRefused) => self.constraint_refused += 1,
+            Outcome::Refund(_) | Outcome::TimeUp(_) | Outcome::Later => {}
         }
     }
 
@@ -54,7 +54,7 @@ pub fn print(scenes: &Tally, crowd: &Tally) {
     line("lock refused: somebody else was about to buy", |tally| {
         tally.lock_refused as usize
     });
-    line("seen under the lock: sold", |tally| {
+    line("seen in the database: sold", |tally| {
         tally.seen_sold as usize
     });
     line("token refused: paid too late, money back", |tally| {
