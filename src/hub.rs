@@ -8,6 +8,7 @@
 //! The driver or the simulation passes in received bytes and commands, calls [`Hub::step`], and then collects the bytes
 //! to send.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -282,35 +283,45 @@ impl Hub {
     /// Applies the windows of the nodes that are far behind (P41). Returns whether that has sent anything.
     fn apply_windows(&mut self, now: Instant) -> bool {
         self.engine.admission = Admission::Unlimited;
-        let is_open = |node: &Connection| node.window_rank().is_none();
+        let is_open = |node: &Connection| node.lag().is_none();
         if self.nodes.iter().all(is_open) && !self.engine.has_skipped_leases() {
             return false;
         }
-        let (mut spare, mut full, mut has_sent) = (NodeSet::EMPTY, NodeSet::EMPTY, false);
-        let rank = |index: usize| Some((self.nodes[index].window_rank()?, index));
-        let mut behind: Vec<_> = (0..self.nodes.len()).filter_map(rank).collect();
-        behind.sort_unstable();
-        for &(_, index) in &behind {
-            spare.insert(index);
-            if !self.engine.can_do_without(spare, now) {
-                spare.remove(index);
-            }
-        }
+        let healthy = self.engine.healthy_nodes(now);
+        let (spare, needed) = self.divide_slow_nodes(healthy);
+        let mut has_sent = false;
         for index in 0..self.nodes.len() {
             has_sent |= self.send_skipped(index, spare.contains(index), now);
-            if self.nodes[index].is_full() {
-                full.insert(index);
-            }
         }
         // Without a healthy quorum no room may ever come, and only rounds show that a failing node has recovered.
-        if spare.len() < behind.len() && self.engine.can_do_without(NodeSet::EMPTY, now) {
-            self.engine.admission = if self.engine.can_do_without(full, now) {
-                Admission::OneRound
-            } else {
+        if !needed.is_empty() && self.quorum().reached_by(healthy) {
+            self.engine.admission = if needed.iter().any(|index| self.nodes[index].is_full()) {
                 Admission::NoRound
+            } else {
+                Admission::OneRound
             };
         }
         has_sent
+    }
+
+    /// Divides the nodes that are far behind into those that a quorum can do without, slowest first, and the rest.
+    fn divide_slow_nodes(&self, healthy: NodeSet) -> (NodeSet, NodeSet) {
+        let lag = |index: usize| Some((Reverse(self.nodes[index].lag()?), index));
+        let mut behind: Vec<_> = (0..self.nodes.len()).filter_map(lag).collect();
+        behind.sort_unstable();
+        let mut others = healthy;
+        let (mut spare, mut needed) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        for (_, index) in behind {
+            let mut rest = others;
+            rest.remove(index);
+            if self.quorum().reached_by(rest) {
+                others = rest;
+                spare.insert(index);
+            } else {
+                needed.insert(index);
+            }
+        }
+        (spare, needed)
     }
 
     /// Gives the room in a node's window to the held locks that it has skipped, ahead of new requests.

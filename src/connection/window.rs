@@ -56,6 +56,7 @@ pub(super) struct Window {
 
 struct Closed {
     size: f64,
+    lag: Duration,
     /// Whether the other nodes are a quorum. Otherwise the node gets every request, and the size only delays new rounds.
     is_spare: bool,
     /// How many held locks wait for room.
@@ -126,6 +127,7 @@ impl Window {
         }
         self.closed = Some(Closed {
             size: SMALLEST.max(answers.in_flight as f64),
+            lag: round_trip,
             is_spare: false,
             waiting: 0,
             busy_at: now,
@@ -143,19 +145,21 @@ impl Window {
         let Some(closed) = &mut self.closed else {
             return;
         };
+        let mut smallest = SMALLEST;
         if !closed.is_spare {
-            // Rounds wait for this node, so it must answer well within their timeout.
-            target = self.node_timeout / 2;
+            // Rounds wait for this node, so it must answer well within their timeout, if need be one at a time.
+            (target, smallest) = (self.node_timeout / 2, 1.0);
         }
         let was_full = closed.is_full(answers.in_flight);
         let step = (1.0 - queued.div_duration_f64(target)).max(-MOST_SHRINKAGE);
         if step < 0.0 && !was_full {
             closed.size = closed.size.min(answers.in_flight as f64);
         }
-        closed.size = SMALLEST.max(closed.size + step * answers.count as f64);
+        closed.size = smallest.max(closed.size + step * answers.count as f64);
 
         // A route that gets longer gradually looks like a queue, except that not even the smallest window shortens it.
         let round_trip = now.since(answers.sent);
+        closed.lag = round_trip;
         if step >= 0.0 {
             closed.relieved_at = Some(now);
         }
@@ -183,11 +187,9 @@ impl Window {
         (self.closed, self.distance) = (None, Duration::ZERO);
     }
 
-    /// `None` while the window is open. If a quorum cannot do without all nodes that are behind, those of the lowest rank
-    /// stay limited: the ones that already are, and then the slowest.
-    pub(super) fn rank(&self) -> Option<(bool, usize)> {
-        let closed = self.closed.as_ref()?;
-        Some((!closed.is_spare, closed.size as usize))
+    /// The latest round trip, or `None` while the window is open.
+    pub(super) fn lag(&self) -> Option<Duration> {
+        Some(self.closed.as_ref()?.lag)
     }
 
     pub(super) fn set_use(&mut self, is_spare: bool, waiting: usize) {

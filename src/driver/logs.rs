@@ -182,7 +182,7 @@ fn write_notice(notice: Notice, node: &str) {
         Notice::FellBack => info!(%node, "the node hung up on HELLO: using RESP2, so waiters poll"),
         Notice::FellBehind(lag) => warn!(
             %node, lag = %format!("{lag:.1?}"),
-            "the node is far behind: it gets only as many requests as it answers, while the others are a quorum"
+            "the node is far behind, and gets only as many requests as it answers"
         ),
         Notice::CaughtUp => info!(%node, "the node has caught up"),
         Notice::FallbackEnded => info!(%node, "the node accepts HELLO again"),

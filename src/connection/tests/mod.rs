@@ -25,6 +25,7 @@ mod proxies;
 mod real_server;
 mod release_batches;
 mod stalls;
+mod window;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 const PREFIX: &[u8] = b"q:";

@@ -189,10 +189,12 @@ impl Batch {
     }
 
     /// Notes the reply to any request. If it renews a key that a batch did not find, a proxy has sent that batch to
-    /// another server.
+    /// another server, unless a later extension has restored the key in between.
     pub(super) fn check_routing(&mut self, id: RequestId, reply: &Reply) {
-        if self.missed == Some(id) && *reply == Reply::Renewed {
-            self.extensions = Support::Refused;
+        match reply {
+            Reply::Restored => self.missed = None,
+            Reply::Renewed if self.missed == Some(id) => self.extensions = Support::Refused,
+            _ => {}
         }
     }
 

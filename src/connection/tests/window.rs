@@ -1,0 +1,248 @@
+//! The window before a model of a node: a route, and a queue that is served at a fixed pace.
+
+use std::collections::VecDeque;
+
+use super::*;
+use crate::connection::window::{Answers, Window};
+
+const MS: Duration = Duration::from_millis(1);
+
+/// A client that offers a spare node one request in each millisecond.
+struct Route {
+    window: Window,
+    now: Instant,
+    distance: Duration,
+    service_time: Duration,
+    busy_until: Instant,
+    /// When each request in flight was sent, and when it is answered.
+    in_flight: VecDeque<(Instant, Instant)>,
+    is_spare: bool,
+    notices: Vec<Notice>,
+}
+
+/// What a span of time has shown.
+#[derive(Debug, Default)]
+struct Seen {
+    skipped: u32,
+    answered: u32,
+    longest: Duration,
+}
+
+impl Route {
+    fn new(node_timeout: Duration) -> Self {
+        let now = Instant::from_nanos(1_000_000_000_000);
+        Route {
+            window: Window::new(node_timeout),
+            now,
+            distance: MS,
+            service_time: Duration::ZERO,
+            busy_until: now,
+            in_flight: VecDeque::new(),
+            is_spare: true,
+            notices: Vec::new(),
+        }
+    }
+
+    /// A node that has served half of the load for a minute.
+    fn overloaded() -> Self {
+        let mut route = Route::new(TIMEOUT);
+        route.service_time = 2 * MS;
+        route.run(60_000);
+        route
+    }
+
+    fn run(&mut self, millis: u32) -> Seen {
+        let mut seen = Seen::default();
+        for _ in 0..millis {
+            self.now = self.now.after(MS);
+            let (now, in_flight) = (self.now, self.in_flight.len());
+            let count = self.in_flight.partition_point(|(_, due)| *due <= now);
+            if let Some((sent, _)) = self.in_flight.drain(..count).next() {
+                let answers = Answers {
+                    count,
+                    sent,
+                    in_flight,
+                };
+                self.notices.extend(self.window.on_answers(&answers, now));
+                seen.answered += count as u32;
+                seen.longest = seen.longest.max(now.since(sent));
+            }
+            self.window.set_use(self.is_spare, 0);
+            if self.window.is_full(self.in_flight.len()) {
+                seen.skipped += 1;
+                continue;
+            }
+            self.busy_until = self.busy_until.max(now).after(self.service_time);
+            let earlier = self.in_flight.back().map_or(now, |(_, due)| *due);
+            let due = self.busy_until.after(self.distance).max(earlier);
+            self.in_flight.push_back((now, due));
+        }
+        seen
+    }
+}
+
+#[test]
+fn slow_node_stays_busy_with_a_short_queue() {
+    for micros in [1_100, 2_000, 20_000] {
+        let mut route = Route::new(TIMEOUT);
+        route.service_time = Duration::from_micros(micros);
+        route.run(120_000);
+        let seen = route.run(60_000);
+        assert!(seen.longest < 3 * TIMEOUT, "{micros} µs: {seen:?}");
+        assert!(u64::from(seen.answered) * micros > 59_000_000, "{seen:?}");
+    }
+}
+
+#[test]
+fn needed_node_answers_within_the_timeout() {
+    let mut route = Route::overloaded();
+    route.is_spare = false;
+    route.run(10_000);
+    let seen = route.run(10_000);
+    assert!(seen.longest < TIMEOUT && seen.answered > 4_900, "{seen:?}");
+    // Its window only delays rounds, and refuses nothing.
+    assert_eq!(route.window.refusal(10_000), None);
+}
+
+#[test]
+fn distant_node_gets_every_request() {
+    for millis in [400, 2_400, 5_000, 15_000] {
+        let mut route = Route::new(TIMEOUT);
+        route.run(1_000);
+        route.distance = millis * MS;
+        assert_eq!(route.run(60_000).skipped, 0, "{millis} ms");
+        assert_eq!(route.notices, []);
+    }
+}
+
+#[test]
+fn stall_closes_no_window() {
+    let mut route = Route::new(TIMEOUT);
+    route.service_time = MS / 4;
+    route.run(1_000);
+    route.busy_until = route.now.after(12_000 * MS);
+    assert_eq!(route.run(30_000).skipped, 0);
+    // The stall does not pass for distance afterwards.
+    route.service_time = 2 * MS;
+    assert!(route.run(5_000).skipped > 0);
+}
+
+#[test]
+fn route_that_grows_gradually_is_found_to_be_distance() {
+    let mut route = Route::new(TIMEOUT);
+    while route.distance < 5_000 * MS {
+        route.distance += 10 * MS;
+        route.run(20);
+    }
+    assert!(route.run(60_000).skipped > 0);
+    assert_eq!(route.run(60_000).skipped, 0);
+}
+
+#[test]
+fn slow_node_that_becomes_distant_gets_every_request_again() {
+    let mut route = Route::overloaded();
+    (route.service_time, route.distance) = (Duration::ZERO, 2_400 * MS);
+    route.run(100_000);
+    assert_eq!(route.run(10_000).skipped, 0);
+}
+
+#[test]
+fn short_node_timeout_closes_no_window_early() {
+    let mut route = Route::new(20 * MS);
+    route.service_time = 2 * MS;
+    assert_eq!(route.run(3_500).skipped, 0);
+}
+
+#[test]
+fn overload_that_comes_and_goes_is_logged_once() {
+    let mut route = Route::overloaded();
+    for _ in 0..5 {
+        route.service_time = Duration::ZERO;
+        route.run(20_000);
+        assert_eq!(route.window.lag(), None);
+        route.service_time = 2 * MS;
+        assert!(route.run(10_000).skipped > 0);
+    }
+    assert!(matches!(route.notices[..], [Notice::FellBehind(_)]));
+    route.service_time = Duration::ZERO;
+    route.run(200_000);
+    assert_eq!(route.notices[1..], [Notice::CaughtUp]);
+}
+
+#[test]
+fn held_locks_keep_room_for_a_batch() {
+    let mut route = Route::overloaded();
+    let size = (0..).find(|count| route.window.is_full(*count)).unwrap();
+    for (waiting, kept) in [(0, 0), (10, 10), (1_000, 64)] {
+        route.window.set_use(true, waiting);
+        assert!(route.window.refusal(size - kept - 1).is_none());
+        assert!(route.window.refusal(size - kept + 1).is_some());
+    }
+}
+
+/// A connection to a spare node whose window has just closed at its smallest size. No request is in flight.
+fn behind() -> Bench {
+    let mut bench = Bench::ready();
+    let sent = bench.now;
+    for _ in 0..30 {
+        bench.keep_busy(100 * MS);
+        let answers = Answers {
+            count: 1,
+            sent,
+            in_flight: 1,
+        };
+        bench.node.window.on_answers(&answers, bench.now);
+    }
+    bench.node.set_window_use(true, 0);
+    bench
+}
+
+#[test]
+fn full_window_skips_all_but_releases_and_the_founding_record() {
+    let mut bench = behind();
+    (0..20).for_each(|id| bench.ask(id, grant()));
+    let answers = bench.answers();
+    assert!(!answers.is_empty() && answers.iter().all(|(_, reply)| reply.is_skipped()));
+    bench.commands();
+
+    bench.ask(20, extend());
+    bench.ask(21, Op::Admin(AdminOp::Time));
+    assert_eq!((bench.answers().len(), bench.commands().len()), (2, 0));
+    bench.ask(22, release(Instant::FAR));
+    let record = Op::RecordFounders {
+        markers: [Arc::from("1")].into(),
+        complete: true,
+        ttl_millis: 1_000,
+    };
+    bench.ask(23, record);
+    assert_eq!(bench.commands(), ["EVAL", "SET"]);
+}
+
+#[test]
+fn releases_beyond_the_window_stay_pending_until_they_expire() {
+    let mut bench = behind();
+    for id in 0..5_000 {
+        bench.ask(id, release_of(&id.to_string(), bench.now.after(100 * MS)));
+        bench.keep_busy(MS);
+    }
+    assert_eq!(bench.node.channel.in_flight(), 32);
+    assert_eq!(bench.answers().len(), 5_000 - 32);
+    let pending = bench.node.pending_releases.unconfirmed().count();
+    assert!((99..500).contains(&pending), "{pending}");
+}
+
+#[test]
+fn subscription_that_ends_before_it_has_room_is_not_sent() {
+    let mut bench = behind();
+    for id in 0..32 {
+        bench.ask(id, release_of(&id.to_string(), Instant::FAR));
+    }
+    bench.commands();
+    bench.ask(32, Op::Subscribe { key: key("kept") });
+    bench.ask(33, Op::Subscribe { key: key("ended") });
+    bench.ask(34, Op::Unsubscribe { key: key("ended") });
+    assert!(bench.commands().is_empty());
+    bench.node.set_window_use(false, 0);
+    bench.wait(MS);
+    assert_eq!(bench.words(), [["SUBSCRIBE", "q:{kept}"]]);
+}
