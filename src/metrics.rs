@@ -23,7 +23,7 @@
 //! | `quorumlock_fencing_second_trips_total` | counter | | rounds that needed a second round trip to raise the fencing registers |
 //! | `quorumlock_late_grants_released_total` | counter | | grants that arrived after their round had ended, and whose release was already sent |
 //! | `quorumlock_node_round_trip_seconds` | histogram | `node` | from the start of a round or an extension to the node's answer: what `node_timeout` is compared with |
-//! | `quorumlock_node_failures_total` | counter | `node`, `kind` | requests that the node did not take, or answered with an error |
+//! | `quorumlock_node_failures_total` | counter | `node`, `kind` | requests that the node did not take, or answered with an error. Those that were skipped because it is far behind have the kind overloaded |
 //! | `quorumlock_node_state` | gauge | `node`, `state`: connecting, ready, suspect, restarting, excluded, down | how many clients of the process see the node in this state |
 //! | `quorumlock_node_drift_allowance_used_ratio` | gauge | `node` | the share of the drift allowance that the node's clock certainly uses, by running faster or slower than this machine's. It is the latest estimate of any client of the process, and changes only while locks are used |
 //! | `quorumlock_held_locks` | gauge | | locks that are held |

@@ -19,6 +19,7 @@ tests:
       - {series: 'quorumlock_grants_total{instance="other",margin="0"}', values: "0+1x60"}
       - {series: 'quorumlock_acquires_total{outcome="unavailable"}', values: "0+1x60"}
       - {series: 'quorumlock_node_drift_allowance_used_ratio{node="c"}', values: "0.7x60"}
+      - {series: 'quorumlock_node_failures_total{node="c",kind="overloaded"}', values: "0+9x60"}
       # A single one must be heard of.
       - {series: 'quorumlock_unlocked_runs_total', values: "0x9 1x50"}
       - {series: 'quorumlock_losses_total{cause="expired"}', values: "0x9 1x50"}
@@ -33,6 +34,7 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="QuorumlockNodeDown"}', value: 1}
+          - {labels: '{alertname="QuorumlockNodeBehind"}', value: 1}
           - {labels: '{alertname="QuorumlockNoReserve"}', value: 1}
           - {labels: '{alertname="QuorumlockUnavailable"}', value: 2}
           - {labels: '{alertname="QuorumlockRunsUnlocked"}', value: 1}
@@ -53,6 +55,7 @@ tests:
       - {series: 'quorumlock_node_state{node="a",state="down"}', values: "0x15"}
       - {series: 'quorumlock_node_drift_allowance_used_ratio{node="a"}', values: "0.4x15"}
       # A node was slow for a moment.
+      - {series: 'quorumlock_node_failures_total{node="a",kind="overloaded"}', values: "0x5 500x10"}
       - {series: 'quorumlock_grants_total{margin="0"}', values: "0x5 1x10"}
       - {series: 'quorumlock_grants_total{margin="2"}', values: "0+9x15"}
       - {series: 'quorumlock_acquires_total{outcome="contended"}', values: "0+9x15"}

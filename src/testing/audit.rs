@@ -1,8 +1,10 @@
 //! Records what clients do on a server, for the simulation's invariants and its log.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::data::Value;
+use super::network::PeakRate;
 use super::redis::Redis;
 use super::resp::Reply;
 use super::server::ClientId;
@@ -29,12 +31,15 @@ pub(crate) struct Audit {
     pub(super) refused: BTreeMap<ClientId, Instant>,
     /// The most bytes that were ever in flight to the server on one connection.
     pub(super) most_bytes: usize,
+    /// The same, as a time at that connection's peak rate.
+    pub(super) largest_backlog: Duration,
 }
 
 impl Audit {
-    /// Records how many bytes are in flight on one connection.
-    pub(super) fn on_in_flight(&mut self, bytes: usize) {
+    /// Records how many bytes are in flight on one connection, which is sent bytes at `rate`.
+    pub(super) fn on_in_flight(&mut self, bytes: usize, rate: &PeakRate) {
         self.most_bytes = self.most_bytes.max(bytes);
+        self.largest_backlog = self.largest_backlog.max(rate.time_for(bytes));
     }
 
     /// Audits an executed command, which `client` sent in the packet with sequence number `order`.

@@ -58,6 +58,7 @@ impl Server {
         self.refusing = false;
         self.cut = false;
         self.service = Duration::ZERO;
+        self.word_service = Duration::ZERO;
         self.resume(now);
     }
 

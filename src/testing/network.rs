@@ -101,11 +101,39 @@ impl Direction {
 }
 
 impl Item {
-    fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         match self {
             Item::Bytes(bytes) => bytes.len(),
             Item::Open | Item::End(_) => 0,
         }
+    }
+}
+
+/// The most bytes that a connection was sent within [`PeakRate::SPAN`].
+#[derive(Debug, Default)]
+pub(super) struct PeakRate {
+    recent: VecDeque<(Instant, usize)>,
+    recent_bytes: usize,
+    peak: usize,
+}
+
+impl PeakRate {
+    const SPAN: Duration = Duration::from_secs(4);
+
+    pub(super) fn add(&mut self, bytes: usize, now: Instant) {
+        while let Some(&(at, earlier)) = self.recent.front()
+            && now.since(at) > Self::SPAN
+        {
+            self.recent.pop_front();
+            self.recent_bytes -= earlier;
+        }
+        self.recent.push_back((now, bytes));
+        self.recent_bytes += bytes;
+        self.peak = self.peak.max(self.recent_bytes);
+    }
+
+    pub(super) fn time_for(&self, bytes: usize) -> Duration {
+        Self::SPAN.mul_f64(bytes as f64 / self.peak.max(1) as f64)
     }
 }
 

@@ -18,7 +18,7 @@ use super::audit::Audit;
 use super::data::Data;
 use super::journal::Journal;
 use super::name::{Dial, MachineId, Name};
-use super::network::{Direction, Item, Latency, Path, Sender};
+use super::network::{Direction, Item, Latency, Path, PeakRate, Sender};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
 use super::rng::Rng;
@@ -37,6 +37,7 @@ pub(super) struct Conn {
     /// The service time that the connection's first packet still costs, even if the client has left by then.
     handshake: Duration,
     sender: Sender,
+    rate: PeakRate,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
     /// Whether a packet was lost. The connection then delivers nothing more, and neither side is notified.
@@ -72,6 +73,8 @@ pub(crate) struct Server {
     pub(super) bandwidth: Option<u64>,
     /// The service time of each command.
     pub(super) service: Duration,
+    /// The service time of each word of a command. A batch then costs more than a single request, as it does on Redis.
+    pub(super) word_service: Duration,
     /// The service time of each new connection.
     pub(super) handshake: Duration,
     /// The sum of all service times so far.
@@ -84,6 +87,8 @@ pub(crate) struct Server {
     pub(super) audit: Audit,
     /// The number of commands executed so far.
     pub(crate) served: u64,
+    /// The number of words in those commands.
+    pub(super) words: u64,
     /// The number of events so far: commands, packets, connections opened and closed, and faults.
     pub(crate) events: u64,
     order: u64,
@@ -108,6 +113,7 @@ impl Server {
             latency: Latency::default(),
             bandwidth: None,
             service: Duration::ZERO,
+            word_service: Duration::ZERO,
             handshake: Duration::ZERO,
             cpu_time: Duration::ZERO,
             busy_until: Instant::from_nanos(0),
@@ -116,6 +122,7 @@ impl Server {
             journal,
             audit: Audit::default(),
             served: 0,
+            words: 0,
             events: 0,
             order: 0,
         }
@@ -131,6 +138,7 @@ impl Server {
             session: Session::new(id),
             handshake: self.handshake,
             sender: Sender::default(),
+            rate: PeakRate::default(),
             to_server: Direction::default(),
             to_client: Direction::default(),
             silent: self.name.dial == Dial::Dropped,
@@ -205,8 +213,12 @@ impl Server {
         let arrives = now.after(latency);
         if to_server && !conn.server_left {
             self.inbound.insert((item != Item::Open, self.order), id);
+            let size = item.len();
             conn.to_server.push(arrives, self.order, item);
-            self.audit.on_in_flight(conn.to_server.bytes);
+            if self.audit.enabled {
+                conn.rate.add(size, now);
+                self.audit.on_in_flight(conn.to_server.bytes, &conn.rate);
+            }
         } else if !to_server && !conn.client_left {
             conn.to_client.push(arrives, self.order, item);
             conn.waker.take().into_iter().for_each(Waker::wake);
@@ -353,7 +365,8 @@ impl Server {
                 ends = true;
             }
             count += 1;
-            self.spend(self.service, at);
+            self.words += words.len() as u64;
+            self.spend(self.service + self.word_service * words.len() as u32, at);
         }
         self.served += count as u64;
         self.events += count as u64;

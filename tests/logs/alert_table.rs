@@ -4,6 +4,8 @@
 #[derive(Clone, Copy)]
 pub enum Alert {
     NodeDown,
+    NodeBehind,
+    NodeCaughtUp,
     Unlocked,
     LockingResumed,
     LockLost,

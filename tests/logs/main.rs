@@ -12,6 +12,7 @@ mod outages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod settings;
+mod slow_node;
 mod spans;
 
 use std::fmt::Write;

@@ -56,6 +56,18 @@ fn metrics_separate_contention_from_a_node_outage() {
     }
 }
 
+/// The alert `QuorumlockNodeBehind` reads this series.
+#[support::tier(standard, "needs servers")]
+#[tokio::test]
+async fn skipped_requests_count_as_overloaded() {
+    let meters = Meters::start();
+    let mut site = support::slow_node::SlowNode::start().await;
+    let node = format!("127.0.0.1:{}", site.proxy.port());
+    let series = format!("quorumlock_node_failures_total{{kind=overloaded,node={node}}}");
+    let is_counted = || meters.series().contains(&series) && meters.value(&series) >= 10.0;
+    assert!(site.load_until(60_000 * MS, is_counted).await);
+}
+
 #[test]
 fn round_trip_metric_measures_a_slow_nodes_reply() {
     let meters = Meters::start();

@@ -39,10 +39,17 @@ fn evictions_violate_no_invariant_except_exclusion() {
     all_pass(test, count(15, 5_000), world_of, |world| run(world, plan));
 }
 
-/// The error of the one seed in 5,000 that shows a known weakness, 3032. An overloaded node that keeps answering gets
-/// every request of a busy client, so its backlog grows with time, and only the client's buffer of 4 MiB limits it. This
-/// node has also refused `EVALSHA`, so each request carries its script.
-const OVERLOADED_NODE: &str = "331231 bytes under way at once, 11 tasks";
+/// Requests are skipped and sent later, amid the other faults.
+#[support::tier(standard, "takes long storms")]
+#[test]
+fn slow_node_violates_no_invariant() {
+    let plan = Plan {
+        slow_node: true,
+        ..Plan::SOUND
+    };
+    let test = "exclusion::slow_node";
+    all_pass(test, count(6, 2_000), world_of, |world| run(world, plan));
+}
 
 #[test]
 fn long_ttls_violate_no_invariant() {
@@ -50,15 +57,8 @@ fn long_ttls_violate_no_invariant() {
         long_ttls: true,
         ..Plan::SOUND
     };
-    all_pass(
-        "exclusion::long_ttls",
-        count(15, 5_000),
-        world_of,
-        |world| match run(world, plan) {
-            Err(error) if error == OVERLOADED_NODE && !is_replay() => Ok(Tally::default()),
-            outcome => outcome,
-        },
-    );
+    let test = "exclusion::long_ttls";
+    all_pass(test, count(15, 5_000), world_of, |world| run(world, plan));
 }
 
 /// A holder with a long TTL is cut off, and a majority of the nodes then loses its data. Returns whether the holder

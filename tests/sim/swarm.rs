@@ -28,6 +28,8 @@ pub struct Plan {
     pub evictions: bool,
     /// Whether guards that extend themselves draw TTLs above `max_ttl`.
     pub long_ttls: bool,
+    /// Whether the first node serves less than it is sent throughout, in a storm that is long enough for a backlog.
+    pub slow_node: bool,
 }
 
 impl Plan {
@@ -37,6 +39,7 @@ impl Plan {
         stepped_clocks: false,
         evictions: false,
         long_ttls: false,
+        slow_node: false,
     };
 
     /// Whether the assumptions for increasing fencing tokens hold.
@@ -58,6 +61,7 @@ const LONGEST: u32 = 3;
 
 /// The duration of the phase in which faults are injected.
 const STORM: Duration = ms(3_000);
+const LONG_STORM: Duration = ms(20_000);
 
 /// The process in which several workers compete if the world is busy, and its `node_timeout`.
 const CROWDED: ProcessId = 0;
@@ -119,7 +123,8 @@ fn drive(world: &World, plan: Plan) -> Result<Tally, String> {
         world.run_for(world.span(ms(0), STORM / 2))?;
         begin()?;
     }
-    world.run_for(STORM.saturating_sub(world.elapsed()))?;
+    let length = if plan.slow_node { LONG_STORM } else { STORM };
+    world.run_for(length.saturating_sub(world.elapsed()))?;
     has_faults.set(false);
     world.end_outside();
     heal(world);

@@ -120,6 +120,17 @@ impl Server {
         self.act("is slow", |server, _| server.service = busy);
     }
 
+    /// Sets the service time of each word of a command, so that a batch costs more than a single request.
+    pub fn slow_words(&self, busy: Duration) {
+        self.act("is slow", |server, _| server.word_service = busy);
+    }
+
+    /// The number of words in the commands that the server has executed.
+    #[must_use]
+    pub fn words(&self) -> u64 {
+        self.act("", |server, _| server.words)
+    }
+
     /// Sets the service time of each new connection, as for TLS. An abandoned connection costs it too.
     pub fn slow_handshakes(&self, busy: Duration) {
         self.act("", |server, _| server.handshake = busy);

@@ -313,6 +313,14 @@ impl World {
         most.max().unwrap_or(0)
     }
 
+    /// The largest backlog that a connection has ever had, as the time in which it is sent that many bytes at its peak.
+    #[must_use]
+    pub fn largest_backlog(&self) -> Duration {
+        let nodes = self.0.cluster.nodes.iter();
+        let largest = nodes.map(|node| node.server().audit.largest_backlog);
+        largest.max().unwrap_or_default()
+    }
+
     /// How many locks and requests all clients keep in memory.
     #[must_use]
     pub fn retained(&self) -> usize {

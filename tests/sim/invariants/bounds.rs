@@ -1,20 +1,22 @@
-//! The bytes in flight and the number of tasks are bounded by the number of callers, however long the faults last.
+//! A node's backlog and the number of tasks stay bounded, however long the faults last.
+
+use std::time::Duration;
 
 use super::Seen;
 
-/// The limit on bytes in flight. It allows for four workers, each with a round, manual and automatic extensions, a
-/// writer intent and pending releases, sent as scripts. The limit scales with the largest script, the queue's grant,
-/// which has 5.3 kB. It is meant to find unbounded growth.
-const MOST_BYTES: usize = 320 << 10;
+/// A window closes once requests have queued for two seconds beyond the node's distance, and lets the backlog grow no
+/// further (P41). The distance includes a stall, which lasts for up to two of the swarm's TTLs: another two seconds. So
+/// a backlog holds at most what its connection is sent in four seconds, and as much again in the releases that follow.
+const MOST_BACKLOG: Duration = Duration::from_secs(8);
 
 /// The limit on tasks. It allows for four workers, one task per hold that waits for the loss, and the tasks that end
 /// transient faults.
 const MOST_TASKS: usize = 96;
 
 pub fn check(seen: &Seen) -> Result<(), String> {
-    let (bytes, tasks) = (seen.world.most_bytes(), seen.world.tasks());
-    if bytes > MOST_BYTES || tasks > MOST_TASKS {
-        return Err(format!("{bytes} bytes under way at once, {tasks} tasks"));
+    let (backlog, tasks) = (seen.world.largest_backlog(), seen.world.tasks());
+    if backlog > MOST_BACKLOG || tasks > MOST_TASKS {
+        return Err(format!("{backlog:.1?} of traffic under way, {tasks} tasks"));
     }
     Ok(())
 }

@@ -14,10 +14,11 @@ const NODE_TIMEOUT: Duration = ms(500);
 
 /// How long a faulty node may keep requests waiting in the end. An extension has two thirds of the default TTL, so a
 /// reserve must answer within that time.
-const MOST_LAG: Duration = ms(6_600);
+pub const MOST_LAG: Duration = ms(6_600);
 
-/// How much later than a restarted node a faulty one may be of use, once its fault has ended.
-const MOST_RECOVERY: Duration = ms(10_000);
+/// How much later than a restarted node a faulty one may be of use, once its fault has ended. Restoring hundreds of
+/// expired keys takes the slowest nodes about a TTL.
+const MOST_RECOVERY: Duration = ms(15_000);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
@@ -32,7 +33,7 @@ pub struct Outcome {
     retained: [usize; 2],
     /// The longest wait of a request at a faulty node, in the five seconds before 4 T.
     lag: Duration,
-    /// The calls, and the commands a second at a healthy node, from T to 4 T.
+    /// The calls, and the words of commands a second at a healthy node, from T to 4 T.
     calls: Calls,
     demand: f64,
     lost: Vec<String>,
@@ -66,7 +67,7 @@ impl Case {
         self.place.dead().for_each(|node| world.server(node).kill());
         let faulty = Vec::from_iter(self.place.faulty().map(|node| world.server(node)));
         let healthy = world.server(world.nodes() - 1);
-        let (mut outcome, mut served_at_t) = (Outcome::default(), 0);
+        let (mut outcome, mut words_at_t) = (Outcome::default(), 0);
         for second in 0..4 * T {
             for server in &faulty {
                 self.fault.apply(server, second, demand);
@@ -74,7 +75,7 @@ impl Case {
             // Only lost locks count during the onset.
             if second == T {
                 service.calls.take();
-                served_at_t = healthy.served();
+                words_at_t = healthy.words();
             }
             run(&world, ms(1_000));
             if (T - 5..T).contains(&second) {
@@ -86,11 +87,11 @@ impl Case {
             }
         }
         outcome.calls = service.calls.take();
-        outcome.demand = (healthy.served() - served_at_t) as f64 / (3 * T) as f64;
+        outcome.demand = (healthy.words() - words_at_t) as f64 / (3 * T) as f64;
         outcome.lost = service.lost.take();
 
         for server in &faulty {
-            self.fault.end(server, demand);
+            self.fault.end(server, outcome.demand);
         }
         for node in self.place.others() {
             world.server(node).kill();
@@ -106,21 +107,20 @@ impl Case {
 
     fn broken_rules(self, outcome: &Outcome, dead: &Outcome) -> Vec<&'static str> {
         let (calls, distance) = (&outcome.calls, self.fault.round_trip());
-        // The requests that fit into the distance and the allowed lag are no growth.
-        let under_way =
-            self.place.faulty().len() as f64 * dead.demand * (distance + MOST_LAG).as_secs_f64();
+        // The requests that fit into the distance and the allowed lag are no growth. One of nine words may take three entries.
+        let rate = self.place.faulty().len() as f64 * dead.demand / 3.0;
+        let under_way = rate * (distance + MOST_LAG).as_secs_f64();
         let [early, late] = outcome.retained;
         let grows = late > early + early / 2 && late > dead.retained[1] + under_way as usize;
+        // A node with a quarter of the needed capacity may still be working off the backlog from before its window closed.
+        let lags = outcome.lag > MOST_LAG && late > early / 2 && self.fault != Fault::Hung;
         // A call may give a faulty node one timeout for each of its steps, and a contended call its whole wait.
         let longest = dead.calls.longest.max(ms(2_000)) + 3 * NODE_TIMEOUT;
         let rules = [
             ("the clients' memory grows", grows),
+            ("the node lags", lags),
             (
-                "the node lags",
-                outcome.lag > MOST_LAG && self.fault != Fault::Hung,
-            ),
-            (
-                "the healthy nodes get more commands",
+                "the healthy nodes get more load",
                 outcome.demand > self.load_factor() * dead.demand,
             ),
             ("more calls fail", calls.failed > dead.calls.failed),
@@ -139,11 +139,13 @@ impl Case {
         broken.map(|(rule, _)| rule).collect()
     }
 
-    /// How many times the commands beside dead nodes a healthy node may get.
+    /// How many times the load beside dead nodes a healthy node may get.
     fn load_factor(self) -> f64 {
         match self.fault {
             // A holder that leaves its lock taken first tries to repair the key on a node that answers.
             Fault::Errors(_) | Fault::Flapping => 3.0,
+            // A job waits for the last nodes for one timeout, so more callers find it running and ask again.
+            _ if self.load == Load::Jobs => 1.5,
             _ => 1.25,
         }
     }

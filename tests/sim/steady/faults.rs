@@ -47,7 +47,7 @@ impl Fault {
         }
     }
 
-    /// Applies the fault's step for this second. The load sends a healthy node `demand` commands a second.
+    /// Applies the fault's step for this second. The load sends a healthy node `demand` words a second.
     pub fn apply(self, server: &Server, second: u64, demand: f64) {
         match (self, second) {
             (Fault::Down, 0) => server.kill(),
@@ -62,18 +62,19 @@ impl Fault {
         }
     }
 
-    /// Ends the fault. A slow node can then serve twice the load, so its backlog takes time.
+    /// Ends the fault. A slow node can then serve twice the load, so its backlog and its missing keys take time. So can
+    /// the dead node with which it is compared.
     pub fn end(self, server: &Server, demand: f64) {
         server.heal();
         server.latency(NEAR.0, NEAR.1);
-        if let Fault::Slow(_) | Fault::HangsOnce(_) = self {
+        if let Fault::Slow(_) | Fault::HangsOnce(_) | Fault::Down = self {
             limit(server, 2.0 * demand);
         }
     }
 }
 
-fn limit(server: &Server, commands_a_second: f64) {
-    server.slow(Duration::from_secs_f64(1.0 / commands_a_second));
+fn limit(server: &Server, words_a_second: f64) {
+    server.slow_words(Duration::from_secs_f64(1.0 / words_a_second));
 }
 
 /// Which nodes have the fault. They are the first ones, and the dead node follows them.

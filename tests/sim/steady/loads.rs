@@ -48,6 +48,9 @@ impl Load {
         Load::Status,
     ];
 
+    /// About the words a second that [`Load::FreeNames`] sends a node.
+    pub const FREE_NAMES_DEMAND: f64 = 430.0;
+
     pub fn ttl(self) -> Duration {
         ms(if self == Load::HeldBriefly {
             2_000

@@ -1,11 +1,13 @@
 //! Faults that stay, under loads that go on. A bad minority must cost no more than the same nodes do when they are down.
 //!
 //! `case` judges each load beside each fault. `reserve` then lets other nodes die, so that the quorum needs the bad ones.
+//! `scenes` looks at single calls.
 
 mod case;
 mod faults;
 mod loads;
 mod reserve;
+mod scenes;
 
 use case::Case;
 use faults::{Fault, Place};
@@ -31,7 +33,7 @@ fn slow_node_costs_no_more_than_a_dead_one() {
 #[support::tier(standard, "runs each load for minutes")]
 #[test]
 fn no_load_grows_beside_a_slow_node() {
-    assert_all_hold(Place::OneOfFive, &Load::ALL, &[Fault::Slow(0.25)]);
+    assert_all_hold(Place::OneOfFive, &Load::ALL, &[Fault::Slow(0.5)]);
 }
 
 #[support::tier(standard, "runs each fault for minutes")]

@@ -1,15 +1,10 @@
 //! A slow or distant node is still a reserve: when other nodes fail, it keeps the held locks alive.
 
-use std::rc::Rc;
-
-use quorumlock::testing::world::{Server, World};
+use quorumlock::testing::world::Server;
 
 use super::faults::{Fault, Place};
 use super::loads::{Load, Service};
 use crate::common::{connected, ms, run};
-
-/// About the commands a second that [`Load::FreeNames`] sends a node.
-const DEMAND: f64 = 90.0;
 
 /// How many locks are taken in the seconds before the other nodes fail.
 const YOUNG_LOCKS: usize = 6;
@@ -17,7 +12,7 @@ const YOUNG_LOCKS: usize = 6;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rivals {
     None,
-    /// Two other clients try for each young lock about once a second.
+    /// Two other clients try for each young lock about every four seconds.
     Try,
     /// They wait for it.
     Wait,
@@ -34,9 +29,12 @@ fn losses(
     let service = Service::start(&world, Load::FreeNames);
     let others = [(); 2].map(|()| connected(&world, world.cluster().config()));
     for node in place.faulty() {
-        fault.apply(&world.server(node), 0, DEMAND);
+        fault.apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
     }
-    run(&world, ms(1_000 * seconds) - ms(400) * YOUNG_LOCKS as u32);
+    run(
+        &world,
+        ms(1_000 * seconds) - ms(400) * (YOUNG_LOCKS + 1) as u32,
+    );
     for index in 0..YOUNG_LOCKS {
         let name = format!("young:{index}");
         service.hold(name.clone());
@@ -46,17 +44,15 @@ fn losses(
             let (lock, clock) = (client.lock(&name).wait(wait), world.clone());
             drop(world.spawn(*process, async move {
                 while lock.acquire().await.is_err() {
-                    clock.sleep(clock.span(ms(500), ms(1_500))).await;
+                    clock.sleep(clock.span(ms(2_000), ms(6_000))).await;
                 }
             }));
         }
     }
+    // A skipped key is sent when the node has answered enough, and this node answers only a few requests a second.
+    run(&world, ms(400));
     place.others().for_each(|node| fail(&world.server(node)));
     run(&world, ms(20_000));
-    end(&world, &service)
-}
-
-fn end(world: &World, service: &Rc<Service>) -> Vec<String> {
     let lost = service.lost.take();
     world.end();
     lost

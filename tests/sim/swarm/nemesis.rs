@@ -45,8 +45,14 @@ impl Nemesis {
     /// Injects faults until the future is dropped.
     pub async fn inject_faults(self: Rc<Self>) {
         let world = &self.world;
+        // A backlog ends with its connection, so a slow node needs calmer storms to fall behind.
+        let longest_pause = ms(if self.plan.slow_node { 2_000 } else { 200 });
+        let service_time = self.plan.slow_node.then(|| world.span(ms(10), ms(40)));
         loop {
-            world.sleep(world.span(ms(0), ms(200))).await;
+            if let Some(service_time) = service_time {
+                world.server(0).slow(service_time);
+            }
+            world.sleep(world.span(ms(0), longest_pause)).await;
             self.drawn.set(self.drawn.get() + 1);
             let node = world.chance(world.nodes() as u64) as usize;
             let process = world.chance(world.processes() as u64) as usize;

@@ -12,6 +12,7 @@
 pub mod fuzz;
 pub mod helpers;
 pub mod nodes;
+pub mod slow_node;
 
 mod clock;
 mod cluster;

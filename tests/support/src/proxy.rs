@@ -94,6 +94,11 @@ impl Proxy {
         self.order(Order::Delay(each_way));
     }
 
+    /// Passes only this many bytes a second to the server, over all connections. The rest waits in the proxy.
+    pub fn throttle(&self, bytes_a_second: u32) {
+        self.order(Order::Throttle(bytes_a_second));
+    }
+
     /// Drops all bytes in both directions, including those in flight and those of new connections, which are still
     /// accepted. Neither side sees EOF or a reset, even if the server exits.
     ///

@@ -148,9 +148,14 @@ impl ProxiedConnection {
                 caught: Vec::new(),
             });
         }
+        let mut passed = now;
+        if let Some((rate, busy_until)) = &mut faults.throttle {
+            passed = now.max(*busy_until) + Duration::from_secs(bytes.len() as u64) / *rate;
+            *busy_until = passed;
+        }
         self.up
             .queue
-            .push_back((now + faults.delay, Item::Bytes(bytes)));
+            .push_back((passed + faults.delay, Item::Bytes(bytes)));
         Fate::Keep
     }
 

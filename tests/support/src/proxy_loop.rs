@@ -18,6 +18,7 @@ const IDLE: Duration = Duration::from_secs(1);
 pub(super) enum Order {
     Heal,
     Delay(Duration),
+    Throttle(u32),
     Blackhole,
     Forget,
     HoldRequests,
@@ -61,6 +62,8 @@ impl Trap {
 #[derive(Default)]
 pub(super) struct Faults {
     pub(super) delay: Duration,
+    /// The bytes a second that reach the server, and when the last of them will have.
+    pub(super) throttle: Option<(u32, Instant)>,
     pub(super) blackhole: bool,
     pub(super) hold_requests: bool,
     pub(super) hold_replies: bool,
@@ -160,6 +163,7 @@ impl Engine {
                     self.reopen();
                 }
                 Order::Delay(delay) => self.faults.delay = delay,
+                Order::Throttle(rate) => self.faults.throttle = Some((rate, Instant::now())),
                 Order::Blackhole => {
                     self.faults.blackhole = true;
                     self.links

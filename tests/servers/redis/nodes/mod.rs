@@ -18,6 +18,7 @@ mod persistence;
 mod restarts;
 mod shared_address;
 mod silent_dns;
+mod slow_node;
 mod states;
 mod timeouts;
 #[cfg(feature = "tls")]

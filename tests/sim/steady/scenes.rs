@@ -1,0 +1,150 @@
+//! What single calls and locks see of a node that is far behind.
+
+use std::rc::Rc;
+
+use quorumlock::testing::world::World;
+use quorumlock::{FaultKind, KeyState};
+
+use super::case::MOST_LAG;
+use super::faults::{Fault, Place};
+use super::loads::{Load, Service};
+use crate::common::{JOB, acquire, connected, finish, ms, run};
+
+/// A service on five nodes. The first has served half of its load for so long that its window is closed.
+fn beside_a_slow_node() -> (World, Rc<Service>) {
+    let world = Place::OneOfFive.world(1);
+    let service = Service::start(&world, Load::FreeNames);
+    Fault::Slow(0.5).apply(&world.server(0), 0, Load::FREE_NAMES_DEMAND);
+    run(&world, ms(20_000));
+    (world, service)
+}
+
+#[test]
+fn skipped_keys_reach_the_node_before_their_first_extension() {
+    let (world, service) = beside_a_slow_node();
+    for index in 0..8 {
+        service.hold(format!("young:{index}"));
+    }
+    run(&world, ms(3_000));
+    for index in 0..8 {
+        assert_eq!(world.cluster().copies(format!("young:{index}")), 5);
+    }
+    world.end();
+}
+
+/// The other nodes are a quorum, but not for these locks: two of them have another owner's key.
+#[test]
+fn skipped_extension_still_counts() {
+    let (world, service) = beside_a_slow_node();
+    for (node, index) in [3, 4]
+        .map(|node| (0..5).map(move |index| (node, index)))
+        .into_iter()
+        .flatten()
+    {
+        let name = format!("long:{index}");
+        world
+            .server(node)
+            .overwrite(&name, &"0".repeat(40), ms(600_000));
+    }
+    run(&world, ms(60_000));
+    assert_eq!(service.lost.take(), [""; 0]);
+    world.end();
+}
+
+#[test]
+fn slow_node_keeps_no_key_of_a_released_lock() {
+    let (world, _service) = beside_a_slow_node();
+    world.end_outside();
+    run(&world, ms(3_000));
+    let keys = world.server(0).keys();
+    assert!(!keys.iter().any(|key| key.contains("order:")), "{keys:?}");
+    assert_eq!(world.offence(), None);
+    world.end();
+}
+
+#[test]
+fn error_names_the_slow_node_and_the_dead_ones() {
+    let (world, service) = beside_a_slow_node();
+    (3..5).for_each(|node| world.server(node).kill());
+    run(&world, ms(10_000));
+    let error = service.calls.take().last_error;
+    for node in [1, 4, 5] {
+        assert!(error.contains(&format!("memory-{node}:")), "{error}");
+    }
+    assert!(!error.contains("the client is overloaded"), "{error}");
+    world.end();
+}
+
+/// Rounds that time out would be rolled back, and the rollbacks would keep the node behind.
+#[test]
+fn needed_node_serves_calls_at_its_capacity() {
+    let (world, service) = beside_a_slow_node();
+    (3..5).for_each(|node| world.server(node).kill());
+    run(&world, ms(10_000));
+    service.calls.take();
+    run(&world, ms(20_000));
+    let calls = service.calls.take();
+    assert!(calls.done > calls.failed / 2, "{calls:?}");
+    assert!(world.server(0).lag() < ms(1_000));
+    assert_eq!(service.lost.take(), [""; 0]);
+    world.end();
+}
+
+/// A quorum needs only one of the two slow nodes, so the other must not get every request.
+#[test]
+fn slower_of_two_needed_nodes_is_limited() {
+    let (world, service) = beside_a_slow_node();
+    Fault::Slow(0.25).apply(&world.server(1), 0, Load::FREE_NAMES_DEMAND);
+    world.server(4).kill();
+    run(&world, ms(60_000));
+    for node in [0, 1] {
+        let lag = world.server(node).lag();
+        assert!(lag < MOST_LAG, "node {node}: {lag:?}");
+    }
+    assert_eq!(service.lost.take(), [""; 0]);
+    world.end();
+}
+
+#[test]
+fn status_gives_a_late_node_one_timeout() {
+    for (round_trip, is_listed_as_failed) in [(ms(400), false), (ms(900), true)] {
+        let world = Place::OneOfFive.world(1);
+        world.server(0).latency(round_trip / 2, round_trip / 2);
+        let me = connected(&world, world.cluster().config());
+        run(&world, ms(10_000));
+        let _guard = acquire(&world, &me);
+        let client = me.1.clone();
+        let task = world.spawn(me.0, async move { client.status(JOB).await.unwrap() });
+        // A second round trip to the nodes that have answered names the holder.
+        let status = finish(&world, &task, ms(850));
+        assert!(status.state.is_held());
+        let first = &status.nodes[0].state;
+        let is_late = matches!(first, KeyState::Failed(why) if why.kind() == FaultKind::Timeout);
+        assert_eq!(is_late, is_listed_as_failed, "{status}");
+        world.end();
+    }
+}
+
+/// Each reply of the node comes after the next extension. Restoring extensions share no batch, so they would cost the
+/// node a command for each lock for as long as the locks are held.
+#[test]
+fn late_replies_end_the_restoring_of_keys() {
+    let world = Place::OneOfFive.world(1);
+    let _service = Service::start(&world, Load::HeldBriefly);
+    world.server(0).latency(ms(450), ms(450));
+    run(&world, ms(5_000));
+    world.server(0).hang();
+    run(&world, ms(2_500));
+    world.server(0).resume();
+    run(&world, ms(15_000));
+    let served = || [0, 4].map(|node| world.server(node).served());
+    let before = served();
+    run(&world, ms(10_000));
+    let [distant, near] = [0, 1].map(|index| served()[index] - before[index]);
+    assert!(
+        distant < near + near / 4,
+        "{distant} commands against {near}"
+    );
+    assert_eq!(world.cluster().copies("long:0"), 5);
+    world.end();
+}
