@@ -21,6 +21,11 @@ pub struct ClockStep {
     gain: Millis,
 }
 
+/// Whether the protocol lists the violation as a rare outcome of a contest (P34).
+pub fn is_listed(violation: Violation) -> bool {
+    matches!(violation, Violation::NoWinner | Violation::Stalemate)
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Case {
     pub program: Program,
@@ -73,14 +78,14 @@ impl Case {
         }
     }
 
-    /// Runs the case, and returns its first violation with the call that shows it. `NoWinner` hides no other violation.
+    /// Runs the case, and returns its first violation with the call that shows it. A listed one hides no other.
     pub fn verdict(&self) -> Option<(Violation, String)> {
         let records = self.run(false);
         let judge = Judge::new(&self.program, &records, &self.outages);
         let found = records
             .iter()
             .filter_map(|me| Some((judge.violation(me)?, me.to_string())));
-        found.min_by_key(|(violation, _)| *violation == Violation::NoWinner)
+        found.min_by_key(|(violation, _)| is_listed(*violation))
     }
 
     /// Runs the case. With `logged`, it prints the world's timeline.

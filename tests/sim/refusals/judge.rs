@@ -30,6 +30,8 @@ pub enum Violation {
     FreeButRefused,
     /// Several clients contended for a free lock, and none got it.
     NoWinner,
+    /// A call was refused or delayed only because a reader and a writer kept each other from a free lock.
+    Stalemate,
     /// A call for a free lock did not begin with a try.
     NoFirstTry,
     FreeButWaiting,
@@ -42,25 +44,42 @@ pub enum Violation {
     TooManyRounds,
 }
 
+#[derive(Clone)]
 pub struct Judge<'a> {
-    records: &'a [Record],
+    records: Vec<&'a Record>,
     limits: Limits,
     round_trip: Millis,
     outages: &'a [Outage],
+    /// Whether a stalemate counts as an obstacle.
+    excuses_stalemates: bool,
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(program: &Program, records: &'a [Record], outages: &'a [Outage]) -> Self {
+    pub fn new(
+        program: &Program,
+        records: impl IntoIterator<Item = &'a Record>,
+        outages: &'a [Outage],
+    ) -> Self {
         Judge {
-            records,
+            records: Vec::from_iter(records),
             limits: program.settings.limits(),
             round_trip: program.round_trip,
             outages,
+            excuses_stalemates: false,
         }
     }
 
     /// The first rule that the call `me` breaks. It must be one of the judge's records.
     pub fn violation(&self, me: &Record) -> Option<Violation> {
+        self.broken_rule(me)?;
+        let lenient = Judge {
+            excuses_stalemates: true,
+            ..self.clone()
+        };
+        lenient.broken_rule(me).or(Some(Violation::Stalemate))
+    }
+
+    fn broken_rule(&self, me: &Record) -> Option<Violation> {
         let (at, took, margin) = (me.call.at, me.end - me.call.at, self.margin(me));
         let is_refused = me.error.is_some();
         let (least, most) = self.limits.pauses;
@@ -139,6 +158,7 @@ impl<'a> Judge<'a> {
     fn others(&self, me: &Record) -> impl Iterator<Item = &Record> {
         self.records
             .iter()
+            .copied()
             .filter(move |other| !ptr::eq(*other, me))
     }
 
@@ -293,6 +313,41 @@ impl<'a> Judge<'a> {
             // A set briefly takes its later locks too, and a call that is dropped may just have won.
             if call.cancels || is_set && self.meets_holder(rival, "a") {
                 periods.extend([(call.at, call.at), (end, end)]);
+            }
+        }
+        if self.excuses_stalemates && name == "a" {
+            periods.extend(self.stalemates(me));
+        }
+        periods
+    }
+
+    /// The periods in which a reader and a writer of different clients may keep each other, and `me`, from the lock `a`.
+    ///
+    /// The reader's try meets the writer while a restarted node has no vote. The reader has its keys on a majority that
+    /// includes this node, so it neither wins nor yields, and the writer's intent blocks it on the other nodes. That ends
+    /// with the call of either, or with the time that a contest may take (P34).
+    fn stalemates(&self, me: &Record) -> Vec<Period> {
+        let (readers, writers): (Vec<_>, Vec<_>) = self
+            .others(me)
+            .filter(|other| other.call.kind.names().contains(&"a"))
+            .partition(|other| other.call.kind == Kind::Reader);
+        let mut periods = Vec::new();
+        for reader in readers {
+            // Under `retry.attempts`, the first round is already a try.
+            let start = match self.limits.attempts {
+                Some(_) => reader.call.at,
+                None => reader.last_try(),
+            };
+            let has_restarted = |outage: &Outage| !outage.hangs && outage.until <= start;
+            if !self.outages.iter().any(has_restarted) {
+                continue;
+            }
+            let race = (start, start + self.margin(reader));
+            let end = reader.end.min(start + 2 * self.limits.node_timeout);
+            for writer in &writers {
+                if writer.call.client != reader.call.client && overlap(writer.period(), race) {
+                    periods.push((start, end.min(writer.end)));
+                }
             }
         }
         periods

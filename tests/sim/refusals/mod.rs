@@ -11,8 +11,7 @@ use quorumlock::Config;
 use quorumlock::testing::world::World;
 
 use crate::seeds::{self, Tally};
-use case::Case;
-use judge::Violation;
+use case::{Case, is_listed};
 
 mod case;
 mod judge;
@@ -39,28 +38,17 @@ const IRRELEVANT: &[(&str, &str)] = &[
     ),
 ];
 
-/// P34 lists the rare ways in which a contest can end without a winner. At most one program in this many may show one.
+/// P34 lists the rare ways in which a contest can end without a winner, or find one late. At most one program in this many may show one.
 const PROGRAMS_PER_STALEMATE: u64 = 1_000;
 
-/// The `Case::seed` of the two programs in 20,000 that show a known weakness. A reader and a writer race while one of
-/// three nodes has no vote. The reader keeps its keys on that node and another one, and the writer's intent blocks it on
-/// the third, for up to `node_timeout` (P34). A third caller is refused meanwhile. The protocol lists that refusal, but
-/// the judge excuses it only if the winner is on its last try.
-const SLOW_CONTESTS: [(u64, Violation); 2] = [
-    (17_985_892_449_345_781_755, Violation::FreeButRefused),
-    (5_622_442_711_508_814_955, Violation::NoFirstTry),
-];
-
-/// Runs one program, and counts it in `stalemates` if a contest has no winner.
+/// Runs one program, and counts it in `stalemates` if its only violations are those that the protocol lists.
 fn check(dice: &World, stalemates: &AtomicU64) -> Result<Tally, String> {
     let case = Case::draw(dice);
     let Some((violation, call)) = case.verdict() else {
         return Ok(Tally::default());
     };
-    let is_stalemate =
-        violation == Violation::NoWinner || SLOW_CONTESTS.contains(&(case.seed, violation));
-    if is_stalemate && !seeds::is_replay() {
-        println!("no winner: {call}");
+    if is_listed(violation) && !seeds::is_replay() {
+        println!("{violation:?}: {call}");
         stalemates.fetch_add(1, Relaxed);
         return Ok(Tally::default());
     }
@@ -81,7 +69,11 @@ fn random_programs_keep_the_rules() {
     seeds::all_pass("refusals::random", count, dice, |dice| {
         check(dice, &stalemates)
     });
-    assert!(stalemates.into_inner() <= count.div_ceil(PROGRAMS_PER_STALEMATE));
+    let stalemates = stalemates.into_inner();
+    assert!(
+        stalemates <= count.div_ceil(PROGRAMS_PER_STALEMATE),
+        "{stalemates} of {count} programs have a contest with no winner, or with a late one"
+    );
 }
 
 #[test]

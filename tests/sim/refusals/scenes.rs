@@ -3,7 +3,7 @@
 use quorumlock::Jitter;
 
 use super::case::{Case, LEAD, NEVER};
-use super::judge::Outage;
+use super::judge::{Outage, Violation};
 use super::program::{Call, Kind, Millis, Program};
 use super::settings::Settings;
 use crate::common::{JOB, acquire, acquiring, connected, finish, heal, ms, run, world};
@@ -188,6 +188,28 @@ fn races(nodes: (usize, usize), kinds: &[Kind], wait: Millis) -> Case {
 #[test]
 fn reader_and_writer_have_a_winner() {
     assert_passes(races((3, 1), &[Kind::Reader, Kind::Writer], 0), 8);
+}
+
+/// A known weakness, which the judge excuses as a `Stalemate`. If this test fails because no race shows it any longer,
+/// remove the test and that excuse.
+#[test]
+fn reader_and_writer_stall_beside_a_restarted_node() {
+    let calls = vec![
+        call(0, Kind::Reader, 1_000, 0, 0),
+        call(1, Kind::Writer, 1_000, 5_000, 0),
+        call(2, Kind::Writer, 1_100, 100, 0),
+    ];
+    let mut case = case((3, 1), &[], calls);
+    case.outages[0].until = -LEAD / 2;
+    // The seed draws the latencies, and about one in five splits the vote in this way.
+    let verdict = (0..100).find_map(|seed| {
+        case.seed = seed;
+        case.verdict()
+    });
+    assert!(
+        matches!(verdict, Some((Violation::Stalemate, _))),
+        "{verdict:?}"
+    );
 }
 
 #[test]

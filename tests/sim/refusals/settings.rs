@@ -31,6 +31,7 @@ pub const DRAWN: &[(&str, &[&str])] = &[
 pub struct Settings(pub Vec<(&'static str, &'static str)>);
 
 /// What the settings promise to a caller.
+#[derive(Clone, Copy)]
 pub struct Limits {
     pub node_timeout: Millis,
     pub max_hold: Option<Millis>,
