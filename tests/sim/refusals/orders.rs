@@ -3,6 +3,10 @@
 //! Random programs rarely put two given actions into one step of their client. Here each pair of actions is played
 //! within one step, a step apart, and with the second in the step of the nodes' replies. The calls are judged like those
 //! of the random programs, the holds by the swarm's invariants, and each step by the engine's own check.
+//!
+//! All actions of an order lie within the judge's margin, in which any holder would excuse a refusal. But a client knows
+//! the order of its own actions, so the judge is not shown the holds that the caller's client had already ended. Nor
+//! is a try excused by the later calls of its client.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,6 +30,9 @@ use Limit::{Attempts, Long, Short, Try};
 
 const TTL: Duration = ms(10_000);
 const ROUND_TRIP: Millis = 1;
+
+/// The pause after each action outside the order. It exceeds the judge's margin, so those actions race with none.
+const SETTLE: Millis = 12 * ROUND_TRIP;
 
 /// The holds go on for this long after the last action. A call that has lost its limit is then judged as late.
 const HOLD: Millis = 700;
@@ -67,10 +74,27 @@ enum Gap {
 }
 
 struct Caller {
+    /// The position among the callers, which are kept in the order of their calls.
+    index: usize,
     limit: Limit,
     record: Record,
     /// Set while the call is under way.
     cancel: Option<AbortHandle>,
+    /// How many callers there were when the hold ended. Those with this index or a higher one have called afterwards.
+    released_before: Option<usize>,
+}
+
+impl Caller {
+    /// Whether the order of one client's actions rules out that `other` has kept this caller from its lock.
+    fn is_independent_of(&self, other: &Caller) -> bool {
+        let has_left = other
+            .released_before
+            .is_some_and(|first| first <= self.index);
+        // A try of a semaphore asks for the permits in turn, so a later call may reach the free one first.
+        let asks_once = self.limit == Try && self.record.call.kind != Permit;
+        let comes_later = asks_once && self.index < other.index;
+        self.record.call.client == other.record.call.client && (has_left || comes_later)
+    }
 }
 
 struct Holder {
@@ -147,9 +171,11 @@ impl Play {
             cancels: false,
         };
         self.callers.borrow_mut().push(Caller {
+            index,
             limit,
             record: Record::new(call, at),
             cancel: Some(cancel),
+            released_before: None,
         });
         let outcome = acquire.await;
         let caller = &mut self.callers.borrow_mut()[index];
@@ -183,9 +209,13 @@ impl Play {
             record.call.client
         };
         match action {
-            Release => holder.guard.release().await.unwrap(),
+            Release => {
+                self.note_release(holder.caller);
+                holder.guard.release().await.unwrap();
+            }
             Downgrade if holder.is_exclusive.replace(false) => {
                 holder.guard.downgrade().await.unwrap();
+                holder.caller = self.continue_as_reader(&holder);
                 self.holders.borrow_mut().push_front(holder);
             }
             Downgrade => return None,
@@ -195,14 +225,46 @@ impl Play {
                 holder.is_exclusive = self.seen.grant(process, &holder.guard, true, true);
                 self.holders.borrow_mut().push_front(holder);
             }
-            _ => drop(holder),
+            _ => {
+                self.note_release(holder.caller);
+                drop(holder);
+            }
         }
         Some(())
     }
 
+    fn note_release(&self, caller: usize) {
+        let mut callers = self.callers.borrow_mut();
+        callers[caller].released_before = Some(callers.len());
+    }
+
+    /// Records a downgrade as the end of a writer's hold, and the start of a reader's. Returns the reader's index.
+    fn continue_as_reader(&self, writer: &Holder) -> usize {
+        self.note_release(writer.caller);
+        let mut callers = self.callers.borrow_mut();
+        let record = &mut callers[writer.caller].record;
+        record.until = self.now();
+        let call = Call {
+            kind: Reader,
+            at: self.now(),
+            ..record.call
+        };
+        let mut record = Record::new(call, call.at);
+        record.grant(&writer.guard);
+        let index = callers.len();
+        callers.push(Caller {
+            index,
+            limit: Long,
+            record,
+            cancel: None,
+            released_before: None,
+        });
+        index
+    }
+
     /// Returns whether the order was one that can happen.
     fn run(self: &Rc<Self>, state: &[Action], order: &[(Gap, Action)]) -> Result<bool, String> {
-        let (world, settle) = (&self.seen.world, duration(8 * ROUND_TRIP));
+        let (world, settle) = (&self.seen.world, duration(SETTLE));
         for &action in state {
             self.start(action);
             world.run_for(settle)?;
@@ -238,22 +300,25 @@ impl Play {
     }
 
     fn judge(&self) -> Result<(), String> {
-        let (mut limits, mut records) = (Vec::new(), Vec::new());
-        for caller in self.callers.take() {
+        let callers = self.callers.take();
+        for caller in &callers {
             if caller.cancel.is_some() || caller.limit == Long && caller.record.error.is_some() {
                 return Err(format!("a long wait is not served: {}", caller.record));
             }
-            limits.push(caller.limit);
-            records.push(caller.record);
         }
-        for (limit, record) in limits.into_iter().zip(&records) {
-            let attempts = (limit == Attempts).then_some(("retry.attempts", "3"));
+        for caller in &callers {
+            let record = &caller.record;
+            let records = callers
+                .iter()
+                .filter(|other| !caller.is_independent_of(other))
+                .map(|other| &other.record);
+            let attempts = (caller.limit == Attempts).then_some(("retry.attempts", "3"));
             let program = Program {
                 settings: Settings(attempts.into_iter().collect()),
                 round_trip: ROUND_TRIP,
                 calls: Vec::new(),
             };
-            if let Some(violation) = Judge::new(&program, &records, &[]).violation(record) {
+            if let Some(violation) = Judge::new(&program, records, &[]).violation(record) {
                 return Err(format!("{violation:?}: {record}"));
             }
         }
