@@ -1,14 +1,14 @@
 //! Busy traffic on a healthy store. The callers run on threads of their own, so their calls, drops and cancellations
 //! often reach a client within one of its steps.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{join, try_join_all};
-use quorumlock::{Client, Guard, Held, Lock, RunError};
+use futures::future::{join, join_all, try_join_all};
+use quorumlock::{AcquireError, Client, Guard, Held, Lock, RunError};
 use support::helpers::*;
 use support::pick;
 use tokio::time::{sleep, timeout};
@@ -80,12 +80,26 @@ enum Target {
     Readers,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+const TARGETS: [Target; 6] = {
+    use Target::*;
+    [A, Set, Any, Permit, Reader, Readers]
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Limit {
     LongWait,
     ShortWait,
     Try,
     Attempts,
+}
+
+/// The limits under which a call may be refused.
+const SHORT_LIMITS: [Limit; 3] = [Limit::ShortWait, Limit::Try, Limit::Attempts];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Outcome {
+    Granted,
+    Refused,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -179,9 +193,25 @@ struct Usage {
 struct Traffic {
     clients: [Client; 3],
     usage: Mutex<HashMap<Vec<u8>, Usage>>,
+    /// The outcomes that the random calls have had.
+    outcomes: Mutex<HashSet<(Limit, Outcome)>>,
 }
 
 impl Traffic {
+    fn note(&self, call: &Call, outcome: Outcome) {
+        let mut outcomes = self.outcomes.lock().expect("no panic");
+        outcomes.insert((call.limit, outcome));
+    }
+
+    /// A grant or a refusal under a short limit that no random call has had yet.
+    fn missing_outcome(&self) -> Option<(Limit, Outcome)> {
+        let outcomes = self.outcomes.lock().expect("no panic");
+        SHORT_LIMITS
+            .into_iter()
+            .flat_map(|limit| [(limit, Outcome::Granted), (limit, Outcome::Refused)])
+            .find(|outcome| !outcomes.contains(outcome))
+    }
+
     /// Checks a new hold against the others. It counts as in progress until the result is dropped.
     fn enter(&self, call: &Call, held: &Held) -> Vec<Arc<()>> {
         let token = u64::from(held.fencing_token());
@@ -207,6 +237,7 @@ impl Traffic {
         let (lock, began) = (call.lock(&self.clients[client], group), Instant::now());
         let work = async |held: Held| {
             call.assert_in_time(began);
+            self.note(&call, Outcome::Granted);
             let _in_progress = self.enter(&call, &held);
             sleep(call.hold).await;
             assert_eq!(held.loss(), None, "{call:?}");
@@ -228,6 +259,7 @@ impl Traffic {
             let may_be_refused = call.limit != Limit::LongWait;
             assert!(may_be_refused && error.is_contended(), "{call:?}: {error}");
             call.assert_in_time(began);
+            self.note(&call, Outcome::Refused);
             None
         })
     }
@@ -265,10 +297,41 @@ impl Traffic {
             }
         }
     }
+
+    /// Makes calls that have only one right outcome, however slow the machine is. No call has used the names of `group`,
+    /// so the first one must be granted. Then `client` holds all those names until every client has been refused.
+    async fn probe(&self, target: Target, limit: Limit, client: usize, group: usize) {
+        let call = Call {
+            target,
+            limit,
+            hold: Duration::ZERO,
+            ending: Ending::Drop,
+            cancelled_after: None,
+        };
+        let holder = &self.clients[client];
+        if let Err(error) = call.lock(holder, group).acquire().await {
+            panic!("{call:?} does not get a free lock: {error}");
+        }
+        let long_hold = holder.lock_all(names(group)).wait(WAIT).acquire().await;
+        let _long_hold = long_hold.expect("free locks");
+        let assert_refused = async |client| {
+            let began = Instant::now();
+            let outcome = call.lock(client, group).acquire().await;
+            assert!(
+                outcome.as_ref().is_err_and(AcquireError::is_contended),
+                "{call:?} beside a long hold: {outcome:?}"
+            );
+            call.assert_in_time(began);
+        };
+        join_all(self.clients.iter().map(assert_refused)).await;
+    }
 }
 
 /// Several tasks of each client make calls of every kind for a few names, and end their short holds in every way. No
 /// holds may overlap, tokens must grow, no call may outlast its limit, no long wait may fail, and nothing may stay taken.
+///
+/// A random call with a short limit may be granted or refused, so the traffic goes on until each limit has had both
+/// outcomes. Beside it, each kind of call must get a free lock, and must give up on one that stays held.
 pub fn busy_traffic_keeps_the_promises(fixture: &Fixture) {
     let client = |queue| {
         fixture.client_with(|config| {
@@ -281,6 +344,7 @@ pub fn busy_traffic_keeps_the_promises(fixture: &Fixture) {
     let traffic = Arc::new(Traffic {
         clients: [true, true, false].map(client),
         usage: Mutex::default(),
+        outcomes: Mutex::default(),
     });
     let (observer, mut dice) = (client(true), Dice::new());
     let has_readers = observer.lock("any").shared().notice().is_ok();
@@ -292,8 +356,18 @@ pub fn busy_traffic_keeps_the_promises(fixture: &Fixture) {
         for client in traffic.clients.iter().chain([&observer]) {
             drop(take(client, "warm").await);
         }
-        for _ in 0..pick(1, 20) {
+        let mut unused_groups = GROUPS.len()..;
+        let mut give_up_at = None;
+        for round in 1.. {
             let mut tasks = Vec::new();
+            for target in TARGETS.into_iter().filter(is_supported) {
+                for (limit, group) in SHORT_LIMITS.into_iter().zip(&mut unused_groups) {
+                    let (traffic, client) = (Arc::clone(&traffic), draw(&mut dice, &[0, 2]));
+                    tasks.push(tokio::spawn(async move {
+                        traffic.probe(target, limit, client, group).await;
+                    }));
+                }
+            }
             for (
                 group,
                 Group {
@@ -317,6 +391,14 @@ pub fn busy_traffic_keeps_the_promises(fixture: &Fixture) {
                     assert!(began.elapsed() < WAIT / 2, "it stays taken: {error}");
                     sleep(10 * MS).await;
                 }
+            }
+            if round >= pick(1, 20) {
+                let Some(missing) = traffic.missing_outcome() else {
+                    break;
+                };
+                println!("after round {round}, no call has had the outcome {missing:?}");
+                let give_up_at = *give_up_at.get_or_insert(Instant::now() + EVENTS_LIMIT);
+                assert!(Instant::now() < give_up_at, "{missing:?} never occurs");
             }
         }
     });
