@@ -164,3 +164,21 @@ impl LockTable {
         self.entries_mut().filter_map(LockEntry::lease_mut)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A reader that stayed in the index would keep its key, so memory would grow with each name that was ever shared.
+    #[test]
+    fn removed_entries_free_their_key() {
+        let mut table = LockTable::default();
+        let key: Arc<[u8]> = Arc::from(&b"job"[..]);
+        let main = table.find_or_insert(&key);
+        let reader = table.insert_reader(Arc::clone(&key));
+        table.remove(reader);
+        assert_eq!(table.find(&key), Some(main));
+        table.remove(main);
+        assert_eq!(Arc::strong_count(&key), 1);
+    }
+}

@@ -199,6 +199,20 @@ mod tests {
         }
     }
 
+    /// Rounds wait for a connecting node while the clocks are disputed. Two pairs of clocks stay apart for good, so a
+    /// wait would gain nothing once all four are known.
+    #[test]
+    fn dispute_ends_when_all_clocks_are_known() {
+        let mut clocks = NodeClocks::new(4);
+        let now = Instant::from_nanos(0);
+        for (node, time) in [1_000, 1_000, 9_000].into_iter().enumerate() {
+            clocks.read(node, ms(time), now, now);
+        }
+        assert!(clocks.is_disputed(ms(1_000)));
+        clocks.read(3, ms(9_000), now, now);
+        assert!(!clocks.is_disputed(ms(1_000)));
+    }
+
     #[test]
     fn most_precise_clock_reading_is_kept_until_the_clock_jumps() {
         let mut clocks = NodeClocks::new(1);

@@ -10,7 +10,9 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, Reset, Restart, Task, World};
 use quorumlock::{Client, Guard, LockState, Vote};
 
-use crate::common::{JOB, acquire, connected, finish, ms, process, run, served, settings, world};
+use crate::common::{
+    JOB, acquire, acquiring, connected, finish, ms, process, run, served, settings, world,
+};
 
 type Who = (ProcessId, Client);
 
@@ -627,6 +629,30 @@ fn release_by_a_non_queueing_client_wakes_the_queue() {
         assert_eq!(world.server(0).listeners(JOB), 1, "only the first waiter");
         assert_served_in_order(&world, guard, &tasks, HAND_OVER);
     }
+}
+
+/// The first waiter subscribes behind a holder outside the queue, and a client that uses the queue becomes the next
+/// holder. A release reserves nothing while a client is subscribed, so the waiter must end its subscription.
+#[test]
+fn turn_is_reserved_again_after_a_non_queueing_holder() {
+    let world = world(3);
+    let [waiter, successor, latecomer] = [(); 3].map(|()| process(&world, TTL));
+    let holder = released_client(&world);
+    let guard = acquire(&world, &holder);
+    let task = wait(&world, &waiter, false);
+    assert_eq!(world.server(0).listeners(JOB), 1);
+    world.freeze(waiter.0, 2 * HAND_OVER);
+    drop(guard);
+    run(&world, HAND_OVER);
+    let guard = acquiring(&world, &successor, ms(0)).unwrap();
+    run(&world, 4 * HAND_OVER);
+
+    world.freeze(waiter.0, TURN / 2);
+    drop(guard);
+    run(&world, HAND_OVER);
+    let refusal = acquiring(&world, &latecomer, ms(0)).unwrap_err();
+    assert!(refusal.is_contended(), "{refusal}");
+    drop(finish(&world, &task, TURN));
 }
 
 #[support::tier(standard, "takes a large sample")]

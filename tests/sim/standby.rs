@@ -144,3 +144,19 @@ fn other_locks_and_the_last_try_are_not_delayed() {
     assert!(other.take().unwrap().is_ok() && !call.has_ended());
     drop(finish(&world, &call, ms(410)).unwrap());
 }
+
+/// The set's first request gets no round while the lock is left to its holder. Unless it is refused at once, the set
+/// keeps its other lock for as long as a try may take.
+#[test]
+fn set_behind_a_standby_frees_its_other_lock() {
+    let scene = crash(0, 6 * TTL);
+    let (world, (process, client)) = (&scene.world, &scene.standby);
+    world.link(0, 0).swallow();
+    restart_after(world, ms(1_000));
+    run(world, ms(600));
+    let set = client.lock_all([JOB, "other"]).wait(6 * TTL);
+    let set = world.spawn(*process, set.acquire());
+    run(world, ms(50));
+    use_from_new_client(world);
+    assert!(!scene.call.has_ended() && !set.has_ended());
+}
