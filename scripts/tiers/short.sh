@@ -19,7 +19,7 @@ short_tier() {
     EXCEPT=$standard step "unit tests" run_in_process "$CORES" "--lib --bins" .
     doc_tests
     EXCEPT=$standard step "a sample of the simulation" run_in_process "$CORES" "--test sim" \
-        ^{acquire,clocks,extend,fail_open::turns,fencing,outages,release,rounds}:: ^exclusion::random_fault_simulation_violates
+        ^{acquire,clocks,extend,fail_open::turns,fencing,outages,refusals::orders,release,rounds}:: ^exclusion::random_fault_simulation_violates
     [ -n "$QUORUMLOCK_SERVER" ] || return 0
     # Only Linux lets a test reserve the port of a node that is down.
     [ "$SYSTEM" = Linux ] || threads=1

@@ -364,7 +364,6 @@ fn play_all(states: &[&[Action]], calls: &[Action]) {
     assert!(played > states.len() * orders.len() / 3, "{played}");
 }
 
-#[support::tier(standard, "plays hundreds of orders")]
 #[test]
 fn single_lock_keeps_the_rules() {
     let [long, short, try_once, attempts] =
@@ -382,7 +381,6 @@ fn single_lock_keeps_the_rules() {
     );
 }
 
-#[support::tier(standard, "plays hundreds of orders")]
 #[test]
 fn set_keeps_the_rules() {
     let set = Own(Set, Long);
@@ -399,7 +397,6 @@ fn set_keeps_the_rules() {
     );
 }
 
-#[support::tier(standard, "plays hundreds of orders")]
 #[test]
 fn semaphore_keeps_the_rules() {
     let (permit, rival) = (Own(Permit, Long), Rival(Permit));
@@ -414,7 +411,6 @@ fn semaphore_keeps_the_rules() {
     );
 }
 
-#[support::tier(standard, "plays hundreds of orders")]
 #[test]
 fn lock_with_readers_keeps_the_rules() {
     let [readers, writers] =
