@@ -18,10 +18,17 @@ jobs:
     timeout-minutes: 5
     outputs:
       names: ${{ steps.list.outputs.names }}
+      first-seed: ${{ steps.seed.outputs.first }}
     steps:
       - uses: actions/checkout@v5
       - id: list
         run: echo "names=$(scripts/test --parts | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+      # Each night simulates other seeds. A failed job that is run again keeps them.
+      - id: seed
+        run: |
+          first=$(date +%s)00000
+          echo "first=$first" >>"$GITHUB_OUTPUT"
+          echo "The simulations begin at QUORUMLOCK_FIRST_SEED=$first" | tee -a "$GITHUB_STEP_SUMMARY"
 
   full:
     needs: parts
@@ -48,6 +55,11 @@ jobs:
       # The tests of name lookups need user namespaces.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - uses: taiki-e/install-action@nextest
+      # Other parts run small samples of the simulations, which by chance may lack what a sample must cover.
+      - if: matrix.part == 'swarm' || matrix.part == 'simulation'
+        env:
+          FIRST_SEED: ${{ needs.parts.outputs.first-seed }}
+        run: echo "QUORUMLOCK_FIRST_SEED=$FIRST_SEED" | tee -a "$GITHUB_ENV"
       - run: scripts/test --complete --full ${{ matrix.part }}
 
   planted-faults:

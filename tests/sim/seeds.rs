@@ -85,7 +85,10 @@ pub fn all_pass(
     if let Some(seed) = number(SEED) {
         return replay(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
-    let (failures, tally) = run_seeds(number(FIRST).unwrap_or(0), seeds, usize::MAX, make, &run);
+    let start = number(FIRST).unwrap_or(0);
+    // A test may also fail by what the whole sample lacks, and only this line then tells how to repeat it.
+    println!("{test}: {FIRST}={start} {SEEDS}={seeds}");
+    let (failures, tally) = run_seeds(start, seeds, usize::MAX, make, &run);
     let Some(&first) = failures.keys().next() else {
         return tally;
     };
