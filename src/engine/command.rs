@@ -216,6 +216,8 @@ pub(crate) struct Join {
     pub(crate) spec: Spec,
     /// The fencing token of the whole set, which is at least as large as this lock's own token.
     pub(crate) token: FencingToken,
+    /// The time from which the new `max_hold` counts, or `None` for the time of the join.
+    pub(crate) counted_from: Option<Instant>,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: oneshot::Sender<Claim>,
 }
@@ -430,11 +432,30 @@ impl Claim {
     /// Makes the lock part of a fully acquired lock set, with the set's terms and fencing token. On failure the lock is
     /// released, and the returned channel closes without a value.
     pub(crate) fn join(self, spec: Spec, token: FencingToken) -> oneshot::Receiver<Claim> {
+        self.change_terms(spec, token, None)
+    }
+
+    /// Replaces the lock's `max_hold`, which still counts from the grant. That takes no round trip. If the lock is lost
+    /// first, the returned channel closes without a value.
+    pub(crate) fn limit(self, max_hold: Duration) -> oneshot::Receiver<Claim> {
+        let spec = self.hold.spec().clone().with_max_hold(max_hold);
+        let granted = self.hold.counted_from();
+        let token = self.token;
+        self.change_terms(spec, token, granted)
+    }
+
+    fn change_terms(
+        self,
+        spec: Spec,
+        token: FencingToken,
+        counted_from: Option<Instant>,
+    ) -> oneshot::Receiver<Claim> {
         let (reply, joined) = oneshot::channel();
         let join = Join {
             hold: self.id,
             spec,
             token,
+            counted_from,
             handle: self.handle.downgrade(),
             reply,
         };

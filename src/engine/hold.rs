@@ -63,6 +63,12 @@ impl Hold {
         &self.spec
     }
 
+    /// The time from which `max_hold` counts, if the hold has that limit.
+    pub(super) fn counted_from(&self) -> Option<Instant> {
+        let until = self.rare.get()?.hold_until?;
+        Some(until.before(self.spec.terms.max_hold?))
+    }
+
     /// Returns the deadline, or `None` if the hold has ended. This reads the clock instead of relying on the engine to
     /// set a flag, and ends the hold if the deadline has passed.
     pub(crate) fn valid_until(&self) -> Option<Instant> {

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use crate::clock::Instant;
 
@@ -16,6 +17,8 @@ pub(crate) struct Demand {
     choices: u32,
     /// See [`Demand::may_miss_a_lock`].
     paused_until: AtomicU64,
+    /// See [`Demand::set_max_hold`]. The unit is nanoseconds, and zero means that it was never set.
+    max_hold: AtomicU64,
 }
 
 impl Demand {
@@ -24,6 +27,7 @@ impl Demand {
             missing: AtomicIsize::new(missing),
             choices: u32::try_from(choices).unwrap_or(u32::MAX),
             paused_until: AtomicU64::new(0),
+            max_hold: AtomicU64::new(0),
         }
     }
 
@@ -40,6 +44,18 @@ impl Demand {
     /// Whether a request polls or backs off from slow nodes, and so would not notice that its lock is free.
     pub(crate) fn may_miss_a_lock(&self, now: Instant) -> bool {
         now.as_nanos() < self.paused_until.load(Ordering::SeqCst)
+    }
+
+    /// Sets the `max_hold` of the group's next grants, in place of the one in their requests. A request stands for as long
+    /// as any caller waits, so it outlives the caller with whose settings it was sent.
+    pub(crate) fn set_max_hold(&self, max_hold: Duration) {
+        let nanos = u64::try_from(max_hold.as_nanos()).unwrap_or(u64::MAX);
+        self.max_hold.store(nanos, Ordering::SeqCst);
+    }
+
+    pub(super) fn max_hold(&self) -> Option<Duration> {
+        let nanos = self.max_hold.load(Ordering::SeqCst);
+        (nanos > 0).then(|| Duration::from_nanos(nanos))
     }
 
     pub(crate) fn add(&self) {

@@ -42,6 +42,13 @@ impl Spec {
         }
     }
 
+    pub(crate) fn with_max_hold(mut self, max_hold: Duration) -> Self {
+        if self.terms.max_hold != Some(max_hold) {
+            Arc::make_mut(&mut self.terms).max_hold = Some(max_hold);
+        }
+        self
+    }
+
     /// The name of the resource that is locked.
     pub(crate) fn resource(&self) -> &[u8] {
         match self.unescaped.is_empty() {

@@ -74,6 +74,17 @@ impl Waiter {
         }
     }
 
+    /// The lock and the terms on which it is held, if it is granted now.
+    pub(super) fn granted_spec(&self) -> Spec {
+        let spec = self.spec.clone();
+        if let AcquireKind::Any(demand) = &self.kind
+            && let Some(max_hold) = demand.max_hold()
+        {
+            return spec.with_max_hold(max_hold);
+        }
+        spec
+    }
+
     pub(super) fn lock(&self) -> LockId {
         self.lock
     }

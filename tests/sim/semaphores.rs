@@ -378,3 +378,103 @@ fn max_hold_frees_the_permit_of_an_unpolled_waiter() {
     run(&world, TTL);
     assert_eq!(taken(&world, 1), 0);
 }
+
+/// Queues a caller with `max_hold` for the only permit. It is not polled again until `away` has passed. The task
+/// then keeps the permit until it is lost.
+fn inattentive_waiter(
+    world: &World,
+    (process, client): &(ProcessId, Client),
+    max_hold: Duration,
+    away: Duration,
+) -> Task<()> {
+    let (permit, clock) = (client.semaphore(NAME, 1), world.clone());
+    let task = world.spawn(*process, async move {
+        let mut call = pin!(permit.max_hold(max_hold).wait_forever().acquire());
+        select(&mut call, pin!(clock.sleep(ms(100)))).await;
+        clock.sleep(away).await;
+        match call.await {
+            Ok(guard) => assert_eq!(guard.lost().await, Loss::MaxHold),
+            Err(error) => assert!(
+                matches!(error, AcquireError::TooSlow(_)) && away > max_hold,
+                "{error}"
+            ),
+        }
+    });
+    run(world, ms(200));
+    task
+}
+
+/// The limits are similar enough to share a queue. The caller that began the queue has left it by the time of the grant,
+/// so its limit must not matter. The other caller is polled before, between or after the ends of the two limits.
+#[test]
+fn unpolled_waiter_keeps_its_own_max_hold() {
+    for (first, own) in [(18, 30), (34, 18), (18, 18)] {
+        for away in [5, 20, 33, 40] {
+            let [first, own, away] = [first, own, away].map(Duration::from_secs);
+            let world = world(3);
+            let (here, there) = (process(&world, TTL), process(&world, TTL));
+            let guard = take(&world, &there, 1).unwrap();
+            let beginner = inattentive_waiter(&world, &here, first, away);
+            let waiter = inattentive_waiter(&world, &here, own, away);
+            beginner.cancel();
+            run(&world, ms(50));
+            drop(guard);
+            let case = format!("{own:?} after {first:?}, away for {away:?}");
+            run(&world, own - ms(100));
+            assert_eq!(taken(&world, 1), 1, "{case}");
+            run(&world, ms(200));
+            assert_eq!(taken(&world, 1), 0, "{case}");
+            finish(&world, &waiter, away);
+        }
+    }
+}
+
+/// A caller with a longer limit waits too, so the grant begins with that limit. The first poll of either caller
+/// replaces it by the one of the caller that gets the permit.
+#[test]
+fn late_poll_counts_max_hold_from_the_grant() {
+    // The times for which the two callers are not polled, and for which the first keeps the permit.
+    for seconds in [
+        [5, 60, 18],
+        [60, 5, 18],
+        [60, 0, 18],
+        [24, 60, 24],
+        [60, 60, 30],
+    ] {
+        let [away, other_away, lasts] = seconds.map(Duration::from_secs);
+        let world = world(3);
+        let (here, there) = (process(&world, TTL), process(&world, TTL));
+        let guard = take(&world, &there, 1).unwrap();
+        let waiter = inattentive_waiter(&world, &here, ms(18_000), away);
+        let _other = inattentive_waiter(&world, &here, ms(30_000), other_away);
+        let (process, client) = process(&world, TTL);
+        let rival = world.spawn(process, client.semaphore(NAME, 1).wait_forever().acquire());
+        run(&world, ms(50));
+        drop(guard);
+        let released = world.elapsed();
+        let _next = finish(&world, &rival, ms(90_000)).unwrap();
+        let held = world.elapsed() - released;
+        assert!(held.abs_diff(lasts) < ms(500), "{held:?} in {seconds:?}");
+        finish(&world, &waiter, ms(90_000));
+    }
+}
+
+/// A lock's own limit takes precedence over that of its pool, also in the queue.
+#[test]
+fn member_of_a_pool_keeps_its_max_hold() {
+    let world = world(3);
+    let (here, there) = (process(&world, TTL), process(&world, TTL));
+    let guard = take(&world, &there, 1).unwrap();
+    let members = [here.1.lock(format!("{NAME}/0")).max_hold(ms(30_000))];
+    let (pool, clock) = (Lock::any(members).max_hold(ms(5_000)), world.clone());
+    let _stuck = world.spawn(here.0, async move {
+        let _unpolled = select(Box::pin(pool.acquire()), Box::pin(clock.sleep(ms(100)))).await;
+        std::future::pending::<()>().await;
+    });
+    run(&world, ms(200));
+    drop(guard);
+    run(&world, ms(29_900));
+    assert_eq!(taken(&world, 1), 1);
+    run(&world, ms(200));
+    assert_eq!(taken(&world, 1), 0);
+}

@@ -12,8 +12,7 @@
 //! work and memory. Only a few of them at a time sweep the pool (try all of its locks), and the others reuse the result.
 //! Their [`Queue`] keeps one pending request for each lock, however many callers wait.
 //!
-//! No node sees `max_hold`, so callers also share that work if their values of it are merely similar. A grant from the
-//! queue then gets its caller's own value on delivery.
+//! No node sees `max_hold`, so callers also share that work if their values of it are merely similar.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
@@ -25,13 +24,13 @@ use futures::FutureExt;
 use futures::future::{Either, Join, Ready, join, ready, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use thin_vec::ThinVec;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::call::{Call, Deadline, alarm, send_all, unfinished};
 use super::long::learn_session_limit;
 use crate::api::guard::Guard;
 use crate::api::overrides::Overrides;
-use crate::engine::{AcquireKind, Acquired, Claim, Demand, Handle};
+use crate::engine::{AcquireKind, Claim, Demand, Handle};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;
 
@@ -55,7 +54,14 @@ const MAX_UNREAD: usize = 5;
 const GROWTH: usize = 6;
 
 /// The index of the lock that was granted, and the grant.
-type Outcome = Result<(usize, Acquired), AcquireError>;
+type Outcome = Result<(usize, Won), AcquireError>;
+
+/// A granted lock. Dropping it releases the lock.
+enum Won {
+    Claim(Claim),
+    /// The lock was granted with another caller's `max_hold`, and the engine is replacing that.
+    Limiting(oneshot::Receiver<Claim>),
+}
 
 /// A request that resolves to the index of its lock and the engine's answer.
 type IndexedCall = Join<Ready<usize>, Call>;
@@ -75,28 +81,16 @@ pub(super) async fn acquire(
         .await
         .map_err(|error| limit.explain(pool.explain(error)))?;
     let part = &pool.parts[index];
-    let claim = match part.overrides_or(overrides).max_hold {
-        Some(max_hold) => limit_hold(won.claim, max_hold).await,
-        None => Some(won.claim),
-    };
-    let claim = match claim {
-        Some(claim) => claim,
-        None if part.core.is_closed() => return Err(AcquireError::Closed),
-        None => return Err(unfinished(&part.resource, Headline::TooSlow)),
+    let claim = match won {
+        Won::Claim(claim) => claim,
+        Won::Limiting(limited) => match limited.await {
+            Ok(claim) => claim,
+            Err(_) if part.core.is_closed() => return Err(AcquireError::Closed),
+            Err(_) => return Err(unfinished(&part.resource, Headline::TooSlow)),
+        },
     };
     search.request.pool.record_grant(index, &claim.hold);
     Ok(Guard::new(part.held(claim), ThinVec::new()))
-}
-
-/// Gives `claim` this `max_hold`, if it was requested with another caller's. That takes no round trip. Returns `None` if
-/// the lock is lost first.
-async fn limit_hold(claim: Claim, max_hold: Duration) -> Option<Claim> {
-    if claim.hold.spec().terms.max_hold == Some(max_hold) {
-        return Some(claim);
-    }
-    let (mut spec, token) = (claim.hold.spec().clone(), claim.token);
-    Arc::make_mut(&mut spec.terms).max_hold = Some(max_hold);
-    claim.join(spec, token).await.ok()
 }
 
 /// A pool, and the settings with which its locks are requested.
@@ -132,7 +126,7 @@ impl Request {
             FuturesUnordered::from_iter(self.send(indices, wait, Some(limit), &kind)?);
         while let Some((index, result)) = answers.next().await {
             match result {
-                Ok(won) => return Ok((index, won)),
+                Ok(won) => return Ok((index, Won::Claim(won.claim))),
                 Err(error) if self.shortens_lease(index, &error) => {
                     answers.extend(self.send(&[index], wait, Some(limit), &kind)?);
                 }
@@ -157,16 +151,12 @@ impl Request {
 
 /// What the settings of callers must have in common for them to share a search.
 ///
-/// The values of `max_hold` may differ by less than a factor of two. Until a caller is polled, its grant has the value of
-/// the caller that began the queue. That value must neither end the grant at once, nor let a stuck caller keep it for long.
-/// So a value that may not outlast the round is shared only with its equals.
+/// The values of `max_hold` may differ by less than a factor of two, which bounds how long a stuck caller can keep a grant
+/// that has another's value (see [`Queue`]). They must be equal if a lock of the pool has a value of its own, because the
+/// queue would replace that.
 fn search_key(pool: &Pool, overrides: &Overrides) -> (Overrides, Option<u32>) {
     let mut others = *overrides;
-    let max_hold = others.max_hold.take_if(|max_hold| {
-        let first = pool.parts.first();
-        let terms = first.and_then(|part| part.terms(&part.overrides_or(overrides)).ok());
-        terms.is_some_and(|terms| *max_hold / 2 >= terms.timing.node_timeout())
-    });
+    let max_hold = others.max_hold.take_if(|_| !pool.has_own_max_hold());
     let magnitude = max_hold.and_then(|max_hold| max_hold.as_nanos().checked_ilog2());
     (others, magnitude)
 }
@@ -225,7 +215,9 @@ impl Search {
             }
         }
         limit.start_retrying();
-        let waiting = self.queue(engine).join();
+        let (_, magnitude) = self.shared.key;
+        let max_hold = magnitude.and(self.request.overrides.max_hold);
+        let waiting = self.queue(engine).join(max_hold);
         let Some(at) = limit.deadline() else {
             return waiting.await;
         };
@@ -388,7 +380,7 @@ impl Search {
 
 /// How a sweep has ended.
 enum Swept {
-    Granted((usize, Acquired)),
+    Granted((usize, Won)),
     /// The last read showed a few free locks, but other callers got them first.
     Outrun,
     Refused,

@@ -39,7 +39,8 @@ impl LockContext<'_> {
         let next = self
             .first_waiter()
             .filter(|next| !next.has_ticket() && !next.spec.shared);
-        let (Some(next), Some(lease)) = (next.map(|it| it.spec.clone()), self.entry.lease_mut())
+        let (Some(next), Some(lease)) =
+            (next.map(|next| next.granted_spec()), self.entry.lease_mut())
         else {
             return false;
         };

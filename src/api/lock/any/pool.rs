@@ -67,6 +67,13 @@ impl Pool {
         parts.all(|part| Arc::ptr_eq(&part.core, &self.parts[0].core))
     }
 
+    /// Whether a lock had a `max_hold` before it joined the pool.
+    pub(super) fn has_own_max_hold(&self) -> bool {
+        let parts = self.distinct.iter().map(|&index| &self.parts[index]);
+        let mut overrides = parts.filter_map(|part| part.overrides.as_deref());
+        overrides.any(|own| own.max_hold.is_some())
+    }
+
     pub(super) fn has_same_locks(&self, other: &Pool) -> bool {
         let same = |(a, b): (&LockPart, &LockPart)| a.resource == b.resource && a.has_same_terms(b);
         std::ptr::eq(self, other)

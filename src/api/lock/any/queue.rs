@@ -5,19 +5,23 @@
 //! [`Demand`], which counts the waiting callers, so the engine never grants more locks than there are callers.
 //!
 //! The queue has no task of its own. Each poll of a waiting caller distributes the answers that have arrived.
+//!
+//! The callers may differ in `max_hold`, and the engine does not know who will get a grant. So it gives each grant the
+//! longest limit of those that wait, which ends nobody's permit early. The distribution replaces that by the caller's own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::task::AtomicWaker;
 
-use super::{IndexedCall, Outcome, Request, lock};
+use super::{IndexedCall, Outcome, Request, Won, lock};
 use crate::clock::Instant;
-use crate::engine::{AcquireKind, Acquired, Demand, Handle};
+use crate::engine::{AcquireKind, Acquired, Claim, Demand, Handle};
 use crate::error::AcquireError;
 use crate::quorum::Wait;
 
@@ -36,7 +40,9 @@ pub(super) struct Queue {
 struct State {
     next_position: Position,
     /// The callers that have no answer yet.
-    waiting: BTreeMap<Position, Waker>,
+    waiting: BTreeMap<Position, Caller>,
+    /// The values of `max_hold` in `waiting`, in ascending order.
+    limits: BTreeSet<(Duration, Position)>,
     /// Results that are assigned to a caller, until that caller is polled again.
     answered: BTreeMap<Position, Outcome>,
     standing: FuturesUnordered<IndexedCall>,
@@ -44,6 +50,12 @@ struct State {
     unsent: Vec<usize>,
     /// The indices of the locks that the nodes rejected. They are requested again whenever a new caller joins.
     rejected: Vec<usize>,
+}
+
+struct Caller {
+    waker: Waker,
+    /// The caller's `max_hold`, if it may differ from that of the requests.
+    max_hold: Option<Duration>,
 }
 
 impl Queue {
@@ -71,11 +83,14 @@ impl Queue {
         self.has_waiters() && !self.demand.may_miss_a_lock(now)
     }
 
-    pub(super) fn join(self: Arc<Self>) -> Waiting {
+    pub(super) fn join(self: Arc<Self>, max_hold: Option<Duration>) -> Waiting {
         let mut state = lock(&self.state);
         let position = state.next_position;
         state.next_position += 1;
-        state.waiting.insert(position, Waker::noop().clone());
+        let waker = Waker::noop().clone();
+        state.waiting.insert(position, Caller { waker, max_hold });
+        state.limits.extend(max_hold.map(|limit| (limit, position)));
+        self.publish_limit(&state);
         let rejected = std::mem::take(&mut state.rejected);
         state.unsent.extend(rejected);
         self.demand.add();
@@ -86,12 +101,33 @@ impl Queue {
         }
     }
 
+    /// Removes the caller at `position` from those that have no answer yet.
+    fn remove(&self, state: &mut State, position: Position) -> Option<Caller> {
+        let caller = state.waiting.remove(&position)?;
+        if let Some(limit) = caller.max_hold {
+            state.limits.remove(&(limit, position));
+            self.publish_limit(state);
+        }
+        Some(caller)
+    }
+
+    fn remove_first(&self, state: &mut State) -> Option<(Position, Caller)> {
+        let position = *state.waiting.keys().next()?;
+        Some((position, self.remove(state, position)?))
+    }
+
+    fn publish_limit(&self, state: &State) {
+        if let Some((longest, _)) = state.limits.last() {
+            self.demand.set_max_hold(*longest);
+        }
+    }
+
     /// Distributes the engine's answers to the waiting callers, and sends a request for each lock in `unsent`.
     fn dispatch(&self, state: &mut State) {
         let waker = Waker::from(Arc::clone(&self.front));
         while !state.waiting.is_empty() {
-            for (slot, waiter) in self.front.0.iter().zip(state.waiting.values()) {
-                slot.register(waiter);
+            for (slot, caller) in self.front.0.iter().zip(state.waiting.values()) {
+                slot.register(&caller.waker);
             }
             let mut context = Context::from_waker(&waker);
             match state.standing.poll_next_unpin(&mut context) {
@@ -118,9 +154,10 @@ impl Queue {
         match result {
             Ok(won) => {
                 state.unsent.push(index);
-                if let Some((position, waker)) = state.waiting.pop_first() {
+                if let Some((position, caller)) = self.remove_first(state) {
+                    let won = with_own_limit(won.claim, caller.max_hold);
                     state.answered.insert(position, Ok((index, won)));
-                    waker.wake();
+                    caller.waker.wake();
                 }
             }
             Err(error) if self.request.shortens_lease(index, &error) => state.unsent.push(index),
@@ -143,11 +180,21 @@ impl Queue {
 
     /// Fails every waiting caller with `error`.
     fn fail_callers(&self, state: &mut State, error: &AcquireError) {
-        while let Some((position, waker)) = state.waiting.pop_first() {
+        while let Some((position, caller)) = self.remove_first(state) {
             self.demand.remove();
             state.answered.insert(position, Err(error.clone()));
-            waker.wake();
+            caller.waker.wake();
         }
+    }
+}
+
+/// Gives a grant the `max_hold` of its caller.
+fn with_own_limit(claim: Claim, max_hold: Option<Duration>) -> Won {
+    match max_hold {
+        Some(own) if claim.hold.spec().terms.max_hold != max_hold => {
+            Won::Limiting(claim.limit(own))
+        }
+        _ => Won::Claim(claim),
     }
 }
 
@@ -163,8 +210,8 @@ impl Future for Waiting {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
         let mut state = lock(&self.queue.state);
-        if let Some(waker) = state.waiting.get_mut(&self.position) {
-            waker.clone_from(context.waker());
+        if let Some(caller) = state.waiting.get_mut(&self.position) {
+            caller.waker.clone_from(context.waker());
             self.queue.dispatch(&mut state);
         }
         let answer = state.answered.remove(&self.position);
@@ -181,7 +228,7 @@ impl Drop for Waiting {
         }
         let mut state = lock(&self.queue.state);
         state.answered.remove(&self.position);
-        if state.waiting.remove(&self.position).is_some() {
+        if self.queue.remove(&mut state, self.position).is_some() {
             self.queue.demand.remove();
             // This caller may have been woken to distribute an answer. Do that now, so that the wake-up is not lost.
             self.queue.dispatch(&mut state);
