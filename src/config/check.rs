@@ -262,10 +262,12 @@ impl Values {
         );
         let remedy = "raise it, lower max_ttl on every client of these nodes, or set restart_guard \
                       to \"off\"";
-        Err(self.attribute(
-            "restart_delay max_ttl drift.factor",
-            ConfigError::new(problem, remedy),
-        ))
+        // On a single server, the delay applies only because of a strict guard.
+        let names = match guard {
+            RestartGuard::Strict => "restart_delay max_ttl drift.factor restart_guard",
+            _ => "restart_delay max_ttl drift.factor",
+        };
+        Err(self.attribute(names, ConfigError::new(problem, remedy)))
     }
 
     /// Attributes an error to one of the space-separated settings in `names`: the first that the user set, or the first
@@ -284,6 +286,13 @@ impl Values {
         error
             .of(&blamed.name, &blamed.value, &blamed.origin)
             .given(others.map(|row| (&*row.name, &*row.value, &row.origin)))
+    }
+
+    /// Adds the values and origins of the settings `names` to the message.
+    pub(super) fn cite(&self, names: &[&str], error: ConfigError) -> ConfigError {
+        let rows = self.rows();
+        let cited = rows.iter().filter(|row| names.contains(&&*row.name));
+        error.given(cited.map(|row| (&*row.name, &*row.value, &row.origin)))
     }
 }
 

@@ -408,3 +408,67 @@ fn plain_keys_are_refused_where_they_cannot_work() {
         assert_eq!(error.setting(), "plain_keys", "{error}");
     }
 }
+
+/// A setting is part of a conflict if the others are valid without it. The error must then give its origin.
+#[test]
+fn conflict_names_every_setting_in_it() {
+    const VALUES: [(&str, &str); 15] = [
+        ("QUORUMLOCK_TTL", "5m"),
+        ("QUORUMLOCK_TTL", "1s"),
+        ("QUORUMLOCK_MAX_TTL", "2s"),
+        ("QUORUMLOCK_MAX_TTL", "10m"),
+        ("QUORUMLOCK_MIN_VALIDITY", "270s"),
+        ("QUORUMLOCK_MIN_VALIDITY", "5s"),
+        ("QUORUMLOCK_NODE_TIMEOUT", "50s"),
+        ("QUORUMLOCK_NODE_TIMEOUT", "3s"),
+        ("QUORUMLOCK_EXTEND_EVERY", "9800ms"),
+        ("QUORUMLOCK_DRIFT_MARGIN", "5s"),
+        ("QUORUMLOCK_DRIFT_FACTOR", "0.6"),
+        ("QUORUMLOCK_AUTO_EXTEND", "false"),
+        ("QUORUMLOCK_RESTART_DELAY", "70s"),
+        ("QUORUMLOCK_RESTART_GUARD", "strict"),
+        ("QUORUMLOCK_LONG_LEASES", "true"),
+    ];
+    let validate = |nodes: usize, variables: &[(&str, &str)]| {
+        let variables = variables.iter();
+        let variables = variables.map(|(name, value)| (name.to_string(), value.to_string()));
+        let config = Config::new(URLS[..nodes].to_vec()).with_vars(variables);
+        config.unwrap().validate()
+    };
+    let (mut conflicts, mut unnamed) = (0, Vec::new());
+    for choice in (0..1_u32 << VALUES.len()).filter(|choice| choice.count_ones() <= 3) {
+        let chosen = (0..VALUES.len()).filter(|index| choice >> index & 1 == 1);
+        let mut given = Vec::from_iter(chosen.map(|index| VALUES[index]));
+        given.dedup_by_key(|(name, _)| *name);
+        for nodes in [1, 3] {
+            let Err(error) = validate(nodes, &given) else {
+                continue;
+            };
+            for (index, (name, _)) in given.iter().enumerate() {
+                if validate(nodes, &[&given[..index], &given[index + 1..]].concat()).is_ok() {
+                    conflicts += 1;
+                    if !error.to_string().contains(&format!("variable {name})")) {
+                        unnamed.push(format!("{name} on {nodes} nodes, in {given:?}: {error}"));
+                    }
+                }
+            }
+        }
+    }
+    assert!(conflicts > 100, "{conflicts}");
+    assert!(unnamed.is_empty(), "{}", unnamed.join("\n"));
+}
+
+/// The long TTL is valid by itself, so the first advice must not be the less safe `long_leases`.
+#[test]
+fn long_ttl_conflict_advises_the_other_setting_first() {
+    let long = || config().ttl(ms(300_000));
+    for (config, advice) in [
+        (long().min_validity(ms(270_000)), "lower min_validity"),
+        (long().node_timeout(ms(50_000)), "lower node_timeout"),
+        (long().auto_extend(false), "set auto_extend to true"),
+    ] {
+        let error = config.validate().unwrap_err();
+        assert_eq!(error.setting(), "ttl");
+        assert!(error.remedy().starts_with(advice), "{error}");
+    }
+}
