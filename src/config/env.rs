@@ -112,6 +112,14 @@ impl Config {
         Ok(self)
     }
 
+    /// The key in files and the environment variable of the setting that `written` is a spelling of.
+    #[doc(hidden)] // For the command.
+    #[must_use]
+    pub fn key_and_variable(written: &str) -> Option<(&'static str, String)> {
+        let key = canonical(written)?;
+        Some((key, format!("{PREFIX}{}", in_capitals(key))))
+    }
+
     /// Handles a variable that has our prefix but is not exactly the variable of a setting.
     ///
     /// Released versions ignore these variables. For compatibility, the variable therefore never causes an error, and

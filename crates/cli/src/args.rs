@@ -10,7 +10,7 @@ use clap::{
 use clap_complete::Shell;
 use quorumlock::Config;
 
-use super::help;
+use super::{help, tips};
 
 /// Lists the global options after those of a subcommand. By default clap interleaves them.
 const LAST: usize = 100;
@@ -47,7 +47,9 @@ impl Cli {
             .find(|arg| arg.get_id() == NODE)
             .cloned();
         let command = command.mut_subcommands(|subcommand| subcommand.args(node.clone()));
-        let matches = command.try_get_matches_from(words)?;
+        let matches = command
+            .try_get_matches_from(words)
+            .map_err(tips::name_setting)?;
         let mut cli = Cli::from_arg_matches(&matches)?;
         let after = matches
             .subcommand()

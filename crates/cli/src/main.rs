@@ -38,6 +38,7 @@ mod run;
 mod settings;
 mod signals;
 mod table;
+mod tips;
 mod watch;
 
 use std::io::Write;

@@ -173,3 +173,47 @@ fn guessed_keys_point_to_what_was_meant() {
         assert!(text.contains(hint), "{text}");
     }
 }
+
+/// The parser's own tip, to put `--` before the flag, would make the flag the name of the lock.
+#[test]
+fn flag_that_spells_a_setting_is_told_its_variable_and_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let refusal = |line: &str| {
+        let done = Running::start(command(dir.path(), &Vec::from_iter(line.split(' ')))).finish();
+        assert_eq!(done.code(), 64, "{line}: {done:?}");
+        done.err
+    };
+    let assert_told = |line: &str, key: &str| {
+        let text = refusal(line);
+        let variable = key.replace('.', "_").to_uppercase();
+        let tip = format!("set QUORUMLOCK_{variable}, or {key} in the configuration file");
+        assert!(
+            text.contains(&tip) && !text.contains("'-- "),
+            "{line}: {text}"
+        );
+    };
+    let config = quorumlock::Config::new(["redis://a"]);
+    let rows = config.effective().expect("the defaults");
+    for row in rows.iter().filter(|row| !row.name().starts_with("nodes")) {
+        let flag = row.name().replace(['.', '_'], "-");
+        assert_told(&format!("status --{flag} 1 job"), row.name());
+    }
+    for (line, key) in [
+        ("run --max-hold 1h job true", "max_hold"),
+        ("run job --max_hold=1h true", "max_hold"),
+        ("--max-hold 1h run job true", "max_hold"),
+        ("run --retry.delay 1s job true", "retry.delay"),
+        ("run --no-fencing job true", "fencing"),
+        ("check --nodes redis://a", "nodes"),
+    ] {
+        assert_told(line, key);
+    }
+    // The parser's other tips stay.
+    assert!(refusal("check --nodes redis://a").contains("'--node'"));
+    assert!(refusal("--ttl 5s run job true").contains("'run --ttl'"));
+    let unrelated = refusal("run --colour job true");
+    assert!(
+        unrelated.contains("'-- --colour'") && !unrelated.contains("QUORUMLOCK_"),
+        "{unrelated}"
+    );
+}
