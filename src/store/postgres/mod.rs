@@ -46,8 +46,11 @@ pub(crate) use address::Address;
 pub(super) use session::Session;
 
 /// The table of the locks, `quorumlock_lease`, for clients that are opened with a `postgres://` URL:
-/// `migrations/0002_quorumlock_lease.up.sql` in a single statement. `quorumlock sql` prints it. Running it again
-/// changes nothing, and several sessions may run it at once.
+/// `migrations/0002_quorumlock_lease.up.sql` in a single statement. Running it again changes nothing, and several
+/// sessions may run it at once.
+///
+/// Do not run the `DELETE` in its comment, which stops locks while it runs. `quorumlock sql` prints the same table
+/// with a statement that deletes old rows in small batches.
 ///
 /// Do not use this constant as a migration: tools that keep checksums refuse a text that differs between releases, as
 /// this one does between 0.1.9 and 0.1.10. Copy that file into your own migrations instead. Send the SQL whole, since
