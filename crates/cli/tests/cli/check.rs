@@ -126,3 +126,33 @@ fn postgres_backfill_is_not_taken_for_a_stalled_standby() {
         assert_eq!((while_healthy, while_stalled), (false, true));
     });
 }
+
+/// The nodes agree with each other, so only the host's clock can show the difference. It is no reason to fail.
+#[test]
+fn host_clock_that_differs_from_the_nodes_gets_a_note() {
+    let clock = support::ServerClock::default();
+    let redis = support::Cluster::with(3, |_, server| clock.of(server));
+    let postgres = Postgres::start();
+    postgres.kill();
+    postgres.restart_on(&clock);
+    postgres.psql(quorumlock::POSTGRES_TABLE);
+    let dir = tempfile::tempdir().unwrap();
+    for nodes in [redis.urls().join(" "), postgres.url("postgres")] {
+        let check = |seconds| {
+            clock.set(seconds);
+            let mut check = command(dir.path(), &["check"]);
+            check.env("QUORUMLOCK_NODES", &nodes);
+            check.env("QUORUMLOCK_NODE_TIMEOUT", "2s");
+            check.env("QUORUMLOCK_RESTART_GUARD", "off");
+            Running::start(check).finish()
+        };
+        let close = check(30);
+        assert!(!close.out.contains("this host's clock"), "{close:?}");
+        for (seconds, words) in [(43_200, "12 h behind"), (-600, "10 min ahead of")] {
+            let apart = check(seconds);
+            let note = format!("note     this host's clock is {words} the");
+            assert!(apart.out.contains(&note), "{apart:?}");
+            assert_eq!(apart.code(), close.code(), "{apart:?}");
+        }
+    }
+}

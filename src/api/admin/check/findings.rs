@@ -29,6 +29,7 @@ pub(super) fn judge(
 ) -> Report {
     let quorum = Quorum::of(measurements.len());
     let of_drift = drift::findings(settings, &measurements);
+    let of_host = clocks::of_host(settings, &measurements);
     let (mut nodes, clock_spread) = measured(settings, measurements);
     for node in &mut nodes {
         node.votes &= !clocks::is_behind(settings, node);
@@ -56,6 +57,7 @@ pub(super) fn judge(
     case.node_timeout();
     let all_keep_up = case.findings.len() == found;
     let mut findings = [case.findings, of_stores, of_drift].concat();
+    findings.extend(of_host);
     findings.extend(topology::findings(settings, &nodes));
     findings.extend(failover::findings(settings, &nodes, grace));
     findings.extend(restarts::probe_rate(settings));
@@ -83,17 +85,8 @@ fn measured(
     settings: &Settings,
     measurements: Vec<Measurement>,
 ) -> (Vec<NodeReport>, Option<Duration>) {
-    // The shortest round trip gives the most precise clock offset.
-    let best = |measurement: &Measurement| {
-        let timed = measurement
-            .samples
-            .iter()
-            .filter(|sample| sample.time.is_some());
-        timed.min_by_key(|sample| sample.trip)?.offset()
-    };
-    let offsets: Vec<_> = measurements.iter().map(best).collect();
-    let mut sorted: Vec<_> = offsets.iter().flatten().copied().collect();
-    sorted.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let offsets: Vec<_> = measurements.iter().map(clocks::best_offset).collect();
+    let sorted = clocks::sorted_offsets(&measurements);
     let median = clocks::reference(settings, &measurements, &sorted);
     let latest = sorted.iter().map(|(offset, doubt)| offset - doubt);
     let earliest = sorted.iter().map(|(offset, doubt)| offset + doubt);

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::report::NodeReport;
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
-use crate::clock::Instant;
+use crate::clock::{Clock, Instant};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, key};
 use crate::quorum::clock_rate::{Bounds, Reading};
 
@@ -22,6 +22,8 @@ pub(super) struct Measurement {
     pub(super) rate: Option<Bounds>,
     /// The offset that this machine's wall clock would have as a [`Sample::offset`].
     pub(super) own_offset: f64,
+    /// Whether the node lives in a test's virtual time, which this machine's wall clock does not follow.
+    pub(super) is_virtual: bool,
 }
 
 /// One round trip, with a reading of the node's clock that was taken during it.
@@ -44,6 +46,7 @@ impl Client {
         let mut measurement = Measurement::new(self.names()[node].to_string());
         let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
         measurement.own_offset = wall.as_secs_f64() - self.now().as_nanos() as f64 / 1e9;
+        measurement.is_virtual = !matches!(self.core().source().clock, Clock::Boot);
         if let Err(fault) = self.examine(node, &mut measurement).await {
             measurement.report.fault = Some(fault);
         } else if let Some(survey) = self.core().survey(node) {
@@ -128,6 +131,7 @@ impl Measurement {
             samples: Vec::new(),
             rate: None,
             own_offset: 0.0,
+            is_virtual: false,
         }
     }
 }

@@ -43,11 +43,13 @@ fn healthy(number: usize) -> Measurement {
     report.eviction_policy = Some("noeviction".into());
     report.record_state(NodeState::Ready);
     measurement.samples = samples(MS / 2, 0);
+    measurement.own_offset = 1_795_000_000.0;
     measurement
 }
 
 fn failed(number: usize, fault: impl Into<Fault>) -> Measurement {
     let mut measurement = Measurement::new(format!("n{number}:6379"));
+    measurement.own_offset = 1_795_000_000.0;
     measurement
         .report
         .record_state(NodeState::Down { why: fault.into() });
@@ -440,6 +442,29 @@ fn own_clock_tells_which_of_two_is_wrong() {
         });
         assert_eq!(found(&report, words).node.as_deref(), Some("n2:6379"));
         assert_eq!(report.votes, votes);
+    }
+}
+
+#[test]
+fn host_clock_gets_a_note_beyond_a_minute() {
+    let ahead_by = |seconds: f64| judged(&config(3), 3, |all| all[0].own_offset += seconds);
+    for (seconds, words) in [(61.0, "61.0 s ahead of"), (-43_200.0, "12 h behind")] {
+        let report = ahead_by(seconds);
+        found(&report, &format!("this host's clock is {words} the nodes'"));
+        assert!(report.good && report.all_serve, "{report}");
+    }
+    let without_time = judged(&config(3), 3, |all| {
+        let samples = all.iter_mut().flat_map(|node| &mut node.samples);
+        samples.for_each(|sample| sample.time = None);
+    });
+    let one_wrong_node = judged(&config(3), 3, |all| all[0].samples = samples(MS / 2, 3_600));
+    for report in [
+        ahead_by(59.0),
+        ahead_by(-59.0),
+        without_time,
+        one_wrong_node,
+    ] {
+        assert!(!report.to_string().contains("this host's"), "{report}");
     }
 }
 
