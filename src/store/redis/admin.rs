@@ -7,6 +7,7 @@ use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 use super::encoding::{digits, pattern};
 use super::errors::{acl_pattern, fault};
 use super::identity::Info;
+use super::members::has_no_replica;
 use super::pipeline::Pipeline;
 use super::replicas::count_in_sync;
 use super::restricted::{optional_commands, read_clock};
@@ -146,8 +147,12 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
                 words.extend(rest.iter().map(|word| word.as_bytes()));
                 to.write(&words);
             }
+            let is_cluster = to.is_to_cluster();
+            if is_cluster {
+                to.write(&[b"CLUSTER", b"NODES"]);
+            }
             to.write(&[b"PTTL", &origin_key(prefix)]);
-            8 + DRY_RUN.len()
+            8 + DRY_RUN.len() + usize::from(is_cluster)
         }
         AdminOp::CountWaiters(key) => {
             to.write(&[b"ZCARD", &queue_key(key)]);
@@ -235,7 +240,7 @@ pub(super) fn answer(
                 cluster_timeout,
                 publish,
                 subscribe,
-                dry_run @ ..,
+                rest @ ..,
                 origin,
             ],
         ) => {
@@ -245,8 +250,12 @@ pub(super) fn answer(
                 cluster_timeout.map(|(_, millis)| Duration::from_millis(millis));
             server.has_origin = *origin == Value::Int(-1);
             (server.findings).extend(optional_commands(save, publish, subscribe));
-            for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {
+            let mut rest = rest.iter();
+            for ((name, _), reply) in DRY_RUN.iter().zip(&mut rest) {
                 server.on_dry_run(name, reply, prefix);
+            }
+            if let Some(members) = rest.next() {
+                server.on_members(members);
             }
             AdminReply::Server(Box::new(server))
         }
@@ -377,6 +386,15 @@ impl NodeReport {
                 configured.unwrap_or(1)
             }),
             ..NodeReport::default()
+        }
+    }
+
+    /// Reads the reply to `CLUSTER NODES`. An atomic slot migration and a backup leave a backlog too, so the cluster
+    /// decides whether a replica is missing. If this user may not ask it, the backlog still counts.
+    fn on_members(&mut self, reply: &Value) {
+        if parse::<String>(reply).is_ok_and(|members| has_no_replica(&members)) {
+            // A replica that has just been added may be connected before the cluster has spread the news.
+            self.awaits_replica &= self.replicas != Some(0);
         }
     }
 

@@ -22,6 +22,7 @@ mod errors;
 mod identity;
 mod keyspace;
 mod login;
+mod members;
 mod pipeline;
 mod plain;
 mod queue;

@@ -141,6 +141,10 @@ impl Pipeline {
         self.plain
     }
 
+    pub(super) fn is_to_cluster(&self) -> bool {
+        self.sharded
+    }
+
     /// The name under which the server stores `key`. It differs only for a lock's own key with plain keys.
     pub(super) fn name_of<'a>(&self, key: &'a [u8]) -> Cow<'a, [u8]> {
         let bare = self.plain.then(|| plain::name_of(key)).flatten();

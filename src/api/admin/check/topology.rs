@@ -152,8 +152,12 @@ pub(super) fn unrecovered(nodes: &[NodeReport]) -> Option<Finding> {
     nodes.iter().find_map(|node| {
         let primary = node.primary.as_ref()?;
         let replica = node.awaits_replica.then(|| {
-            let remedy = "start the replica, and wait until it is in sync. One that was removed permanently is \
-                          forgotten after the primary's repl-backlog-ttl";
+            let mut remedy = "start the replica, and wait until it is in sync. One that was removed permanently is \
+                              forgotten after the primary's repl-backlog-ttl"
+                .to_owned();
+            if node.cluster == Some(true) {
+                remedy += ", or after CLUSTER FORGET. Without +cluster|nodes, a slot migration can look like this too";
+            }
             Finding::warning(format!("a replica of {primary} is missing or not in sync"), remedy)
         });
         dissenters(node).into_iter().next().or(replica)

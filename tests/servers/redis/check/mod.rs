@@ -6,3 +6,4 @@ mod faults;
 mod healthy;
 mod latency;
 mod read_only;
+mod restart;
