@@ -1,6 +1,6 @@
 //! Lists and deletes done marks, the records that jobs store after a run so that other hosts skip it (P35).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use futures::future::join_all;
@@ -14,7 +14,7 @@ use crate::api::jobs::store_time::Moment;
 use crate::clock::Instant;
 use crate::error::AcquireError;
 use crate::proto::record::done_key;
-use crate::proto::{AdminOp, Fault, key};
+use crate::proto::{AdminOp, Fault, FaultKind, key};
 
 /// The done marks (records of the last run) of the jobs whose names begin with a prefix, from
 /// [`Client::marks`](crate::Client::marks).
@@ -158,8 +158,11 @@ impl Client {
         self.forget_if(resource.as_ref(), |_| true).await
     }
 
-    /// Deletes the [expired](Mark::expired) marks among those that [`Client::marks`] finds for `prefix`, and
-    /// returns the result of that search with only those marks. Only ZooKeeper needs this.
+    /// Deletes the [expired](Mark::expired) marks of the jobs whose names begin with `prefix`, and returns them. Only
+    /// ZooKeeper needs this.
+    ///
+    /// Unlike [`Client::marks`], the search reads every mark, however long that takes. It is incomplete only if nodes
+    /// fail.
     ///
     /// # Errors
     /// As for [`Client::forget_mark`]. A job whose lock stays held is skipped without an error.
@@ -170,19 +173,59 @@ impl Client {
         &self,
         prefix: impl AsRef<[u8]>,
     ) -> Result<Marks, ForgetError> {
-        let mut found = self.marks(prefix).await;
-        for mark in std::mem::take(&mut found.marks) {
-            if !mark.expired {
-                continue;
+        let (prefix, now) = (prefix.as_ref(), self.store_now().await);
+        let searches = self.all(|node| self.find_expired(node, prefix, now)).await;
+        let mut expired = BTreeSet::new();
+        let mut faults = BTreeMap::new();
+        for (node, search) in self.names().iter().zip(searches) {
+            match search {
+                Ok(names) => expired.extend(names),
+                Err(fault) => drop(faults.insert(node.to_string(), fault)),
             }
-            // The job may have run since the search, so check the expiry again while holding its lock.
-            match self.forget_if(&mark.resource, |it| it.expired).await {
+        }
+        let mut found = Marks {
+            complete: faults.len() <= self.quorum().spare(),
+            faults,
+            marks: Vec::new(),
+        };
+        for name in expired {
+            // Another node may have a later mark, and the job may have run since the search. So check the expiry again
+            // while holding its lock.
+            match self.forget_if(&name, |mark| mark.expired).await {
                 Ok(forgotten) => found.marks.extend(forgotten),
                 Err(ForgetError::Acquire(error)) if error.is_contended() => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(found)
+    }
+
+    /// The names of all jobs whose mark on `node` has expired by `now`.
+    async fn find_expired(
+        &self,
+        node: usize,
+        prefix: &[u8],
+        now: u64,
+    ) -> Result<Vec<Vec<u8>>, Fault> {
+        let (mut expired, mut from) = (Vec::new(), None);
+        loop {
+            let page = self.page(node, Scan::Marks, prefix, from.clone()).await?;
+            for names in page.names.chunks(BATCH) {
+                let replies = self.read_marks(node, names, Instant::FAR).await;
+                for (name, reply) in names.iter().zip(replies) {
+                    let mark = DoneMark::latest([&Ok(reply?)]);
+                    if mark.is_some_and(|mark| Mark::new(name, mark, now).expired) {
+                        expired.push(name.clone());
+                    }
+                }
+            }
+            match page.next {
+                None => return Ok(expired),
+                // A cursor that does not move would never end the search.
+                next if next == from => return Err(FaultKind::Protocol.into()),
+                next => from = next,
+            }
+        }
     }
 
     async fn forget_if(

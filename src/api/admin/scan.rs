@@ -7,10 +7,12 @@ use crate::api::client::Client;
 use crate::proto::record::lock_of_done;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 
-/// The most names of a search, and the time for which each node is scanned, and then read.
+/// The limits of one search.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
+    /// The most names that the search returns.
     pub(super) names: usize,
+    /// How long a node is scanned for names. Reading the keys of those names may take as long again.
     pub(super) time: Duration,
 }
 
@@ -25,13 +27,20 @@ pub(super) const SAMPLE: Limits = Limits {
     time: Duration::from_millis(500),
 };
 
-/// The maximum total size of the key names that are kept from one node.
+/// The maximum total size of the names that are kept from one node.
 const MAX_BYTES: usize = 16 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Scan {
     Locks,
     Marks,
+}
+
+/// A part of one node's resources.
+pub(super) struct Page {
+    pub(super) names: Vec<Vec<u8>>,
+    /// The cursor for the next page, or `None` after the last one.
+    pub(super) next: Option<Vec<u8>>,
 }
 
 /// Whether the scan of a node was complete, or why it failed.
@@ -45,33 +54,16 @@ impl Client {
         prefix: &[u8],
         limits: Limits,
     ) -> (BTreeSet<Vec<u8>>, Vec<End>) {
-        let key_prefix = &self.core().settings().prefix;
         let scan_node = |node| async move {
             let until = self.now().after(limits.time);
             let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
             while names.len() <= limits.names && bytes <= MAX_BYTES && self.now() < until {
-                let start = key::lock_key_start(key_prefix, prefix);
-                let op = match scan {
-                    Scan::Locks => AdminOp::List { start, from },
-                    Scan::Marks => AdminOp::ListMarks { start, from },
-                };
-                let (keys, next) = match self.ask(node, op).await {
-                    Ok(AdminReply::Names { names, next }) => (names, next),
-                    Ok(AdminReply::MarkKeys { keys, next }) => (keys, next),
-                    Ok(_) => return (names, Err(FaultKind::Protocol.into())),
+                let Page { names: found, next } = match self.page(node, scan, prefix, from).await {
+                    Ok(page) => page,
                     Err(fault) => return (names, Err(fault)),
                 };
-                for key in &keys {
-                    let lock = match scan {
-                        Scan::Locks => Some(&key[..]),
-                        Scan::Marks => lock_of_done(key),
-                    };
-                    // This skips fencing registers, labels and the restart marker.
-                    if let Some(name) = lock.and_then(|lock| key::resource_of(key_prefix, lock)) {
-                        bytes += key.len();
-                        names.insert(name);
-                    }
-                }
+                bytes += found.iter().map(Vec::len).sum::<usize>();
+                names.extend(found);
                 if next.is_none() {
                     return (names, Ok(true));
                 }
@@ -81,5 +73,36 @@ impl Client {
         };
         let (names, ends): (Vec<_>, _) = self.all(scan_node).await.into_iter().unzip();
         (names.into_iter().flatten().collect(), ends)
+    }
+
+    /// Reads one page of the resources on `node` that begin with `prefix`. `from` is the cursor of the previous page.
+    pub(super) async fn page(
+        &self,
+        node: usize,
+        scan: Scan,
+        prefix: &[u8],
+        from: Option<Vec<u8>>,
+    ) -> Result<Page, Fault> {
+        let key_prefix = &self.core().settings().prefix;
+        let start = key::lock_key_start(key_prefix, prefix);
+        let op = match scan {
+            Scan::Locks => AdminOp::List { start, from },
+            Scan::Marks => AdminOp::ListMarks { start, from },
+        };
+        let (keys, next) = match self.ask(node, op).await? {
+            AdminReply::Names { names, next } => (names, next),
+            AdminReply::MarkKeys { keys, next } => (keys, next),
+            _ => return Err(FaultKind::Protocol.into()),
+        };
+        let locks = keys.iter().filter_map(|key| match scan {
+            Scan::Locks => Some(&key[..]),
+            Scan::Marks => lock_of_done(key),
+        });
+        // This skips fencing registers, labels and the restart marker.
+        let names = locks.filter_map(|lock| key::resource_of(key_prefix, lock));
+        Ok(Page {
+            names: names.collect(),
+            next,
+        })
     }
 }

@@ -14,6 +14,7 @@ mod jobs;
 #[cfg(target_os = "linux")]
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
 mod late_grants;
+mod many_marks;
 mod outages;
 pub mod queues;
 mod round_trips;

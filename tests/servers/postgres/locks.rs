@@ -348,3 +348,29 @@ fn end_of_a_minimum_without_waiters_sends_no_notification() {
     assert!(log.contains("labelled AS"), "{log}");
     assert!(!log.contains("pg_notify"), "{log}");
 }
+
+/// The expired mark is beyond the first page. The test keeps its row from expiring, so that its deletion shows that the
+/// search has reached it.
+#[test]
+fn search_for_expired_marks_reads_every_page() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let client = open(patient([server.url("postgres")], 10 * TTL));
+    block_on(async {
+        let job = client.lock("z").once_for(std::time::UNIX_EPOCH + TTL);
+        let outcome = job.expire_after(MS).run(async |_held| Ok::<_, ()>(()));
+        assert_eq!(outcome.await.unwrap(), Ok(Some(())));
+        server.psql(
+            "UPDATE quorumlock_lease SET until = 'infinity' WHERE owner = '';
+             INSERT INTO quorumlock_lease (id, name, owner, until, token)
+             SELECT sha256(name), name, '', 'infinity', 0
+             FROM generate_series(1, 10002) AS n, convert_to('quorumlock:{a/' || n || '}:done', 'utf8') AS name",
+        );
+        soon(async || client.marks("z").await.marks[0].expired).await;
+        let forgotten = client.forget_expired_marks("").await.unwrap();
+        assert!(
+            forgotten.complete && forgotten.marks.len() == 1,
+            "{forgotten:?}"
+        );
+    });
+}
