@@ -102,3 +102,31 @@ fn fingerprint_ignores_the_order_of_a_clusters_members() {
     let turned = fingerprint(["etcd://127.0.0.1:2", "etcd://127.0.0.1:1"]);
     assert_eq!([one, turned], [FINGERPRINT; 2]);
 }
+
+/// A refused caller prints the status to say who has the lock. The label must not break that line.
+#[tokio::test(start_paused = true)]
+async fn text_of_a_status_names_the_holder_and_its_label() {
+    let cluster = quorumlock::testing::Cluster::with_tokio_clock(3);
+    let config = cluster.config().client_name("bill\"ing");
+    let client = cluster.client_with(config).unwrap();
+    let label = "a \"weekly\"\u{202e} report";
+    let _writer = client.lock("job").label(label).await.unwrap();
+    let _reader = client.lock("read").shared().await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(8)).await;
+
+    let (name, label) = (
+        r#""bill\"ing ("#,
+        r#"; label "a \"weekly\"\u{202e} report""#,
+    );
+    let status = client.status("job").await.unwrap().to_string();
+    let listed = client.list("job").await.locks[0].to_string();
+    for text in [status, listed] {
+        assert!(text.contains(&format!(" left; holder {name}")), "{text}");
+        let process = format!(", process {})\" for ", std::process::id());
+        assert!(text.contains(&process) && text.ends_with(label), "{text}");
+    }
+    let shared = client.status("read").await.unwrap().to_string();
+    assert!(shared.contains(&format!("; reader {name}")), "{shared}");
+    let free = client.status("other").await.unwrap().to_string();
+    assert_eq!(free, "lock \"other\": free");
+}

@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::check::report::{Finding, NodeReport, Report};
 use super::list::Truncation;
 use super::verdict::causes;
-use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
+use super::{ClientInfo, ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
 use crate::api::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
+use crate::proto::reports::Identity;
 
 impl Status {
     /// Quotes and escapes a resource's name as the library's messages do, but never shortens it.
@@ -19,7 +20,9 @@ impl Status {
     }
 }
 
-/// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left`
+/// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left; holder "billing (web-3, process 4711)" for 12m 3s; label "weekly"`
+///
+/// The holder, the readers and the label appear if they are known. They are quoted and escaped like the lock's name.
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = Printable(&self.resource);
@@ -35,7 +38,30 @@ impl fmt::Display for Status {
                 write!(f, "lock {name}: {}, which exceeds max_ttl", self.state)
             }
             _ => write!(f, "lock {name}: {}", self.state),
-        }
+        }?;
+        write_clients(f, "holder", self.holder.as_slice())?;
+        write_clients(f, "reader", &self.readers)?;
+        write_label(f, self.label.as_deref())
+    }
+}
+
+/// Anyone who may write keys chooses these texts, so they are quoted and escaped.
+fn write_clients(f: &mut fmt::Formatter<'_>, role: &str, clients: &[ClientInfo]) -> fmt::Result {
+    clients.iter().try_for_each(|client| {
+        let name = Identity::new(&client.host, &client.program, client.process).to_string();
+        let elapsed = humantime::format_duration(client.elapsed);
+        write!(
+            f,
+            "; {role} {} for {elapsed}",
+            Printable(name.as_bytes()).whole()
+        )
+    })
+}
+
+fn write_label(f: &mut fmt::Formatter<'_>, label: Option<&str>) -> fmt::Result {
+    match label {
+        Some(label) => write!(f, "; label {}", Printable(label.as_bytes()).whole()),
+        None => Ok(()),
     }
 }
 
@@ -115,7 +141,9 @@ impl fmt::Display for Listing {
 
 impl fmt::Display for Listed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", Printable(&self.resource), self.state)
+        write!(f, "{}: {}", Printable(&self.resource), self.state)?;
+        write_clients(f, "holder", self.holder.as_slice())?;
+        write_label(f, self.label.as_deref())
     }
 }
 
