@@ -130,7 +130,7 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
         }
     })?;
     if !is_sentinel && address.database != 0 {
-        return Err(wrong("a cluster has only database 0"));
+        return Err(wrong("quorumlock uses only database 0 of a cluster"));
     }
     if let [Locator::Service(service)] = &locators[..] {
         address.name = format!("{service}@{}", address.name);
