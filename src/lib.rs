@@ -162,6 +162,12 @@
 //! Every future may be dropped at any point; locks that were already granted to it are released. Guards may be dropped
 //! anywhere, with or without a runtime.
 //!
+//! # Design
+//!
+//! To read or review the source, begin with
+//! [`docs/internals/design.md`](https://docs.rs/crate/quorumlock/latest/source/docs/internals/design.md). It explains the
+//! structure of the code, and where each step of Redlock is.
+//!
 //! # Features
 //!
 //! None is on by default.

@@ -87,7 +87,8 @@ impl AdminOp {
         }
     }
 
-    /// Whether the client sends this by itself to name its process, so that no caller waits for it.
+    /// Whether this is background traffic for the clients' reports: writing a report or a default label, or the glance
+    /// at the other clients' reports. No caller waits for the reply to such an operation.
     pub(crate) fn is_report(&self) -> bool {
         match self {
             AdminOp::Reports { access, .. } => !matches!(access, Access::Read),

@@ -83,7 +83,8 @@ pub(super) struct Peeks {
 /// The state of a lock in a pool, whose checks are being skipped.
 #[derive(Clone, Copy, Hash)]
 struct Pooled {
-    /// When the place is checked if a node may have lost it.
+    /// The time of the next skipped check of this client's place in the queue. That check is made after all if a peek
+    /// suggests that a node has lost the place.
     check_at: Instant,
     /// The nodes that have not found the lock held at the latest peek.
     in_doubt: NodeSet,

@@ -128,7 +128,8 @@ impl ClientReport {
         Some(Self::decode_all(stored, expires.checked_sub(left)?))
     }
 
-    /// If one node's `lines` fill its key, any line that they have displaced has at least the returned age.
+    /// Returns the age of the oldest of one node's `lines` if its key is full, and otherwise `None`. A full key drops its
+    /// oldest line for each new one, so a report that is missing from `lines` is at least this old.
     pub(crate) fn displaced_age(lines: &[Self]) -> Option<Duration> {
         let oldest = lines.iter().map(|line| line.age).max();
         oldest.filter(|_| lines.len() == MAX_LINES)

@@ -35,7 +35,9 @@ enum Digests {
 impl ScriptCache {
     /// Records a call of `script`. Returns `None` if the call must carry the text.
     pub(super) fn on_call(&mut self, script: Script) -> Option<Generation> {
-        // A repeated call runs behind later requests, and a forced release would then delete their keys.
+        // If the server rejects a digest, the call is sent again, and then runs after requests that were sent later. A
+        // forced release would delete the keys that those have set, and the write of a marker is not kept for sending
+        // again. So these two scripts always carry their text.
         let may_repeat = !matches!(script, Script::Force | Script::WriteMarker);
         let was_sent = mem::replace(&mut self.sent[script as usize], may_repeat);
         (was_sent && self.digests != Digests::Unusable).then_some(self.generation)

@@ -100,7 +100,10 @@ async fn calls_end_in_time_when_nodes_stall() {
         cluster[1].pause();
         let begin = Instant::now();
         let released = guard.release().await;
-        assert!(released.is_err(), "one of three is enough: {released:?}");
+        assert!(
+            released.is_err(),
+            "one node of three must not confirm a release: {released:?}"
+        );
         assert!(begin.elapsed() < NODE_TIMEOUT + SLACK);
         let begin = Instant::now();
         let error = client.lock("job").acquire().await.expect_err("no quorum");
