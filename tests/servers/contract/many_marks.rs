@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::stream::{self, StreamExt};
+use quorumlock::RestartGuard;
 use support::helpers::{MS, block_on};
 
 use super::fixture::{Fixture, soon};
@@ -13,7 +14,12 @@ const EXPIRING: usize = 20;
 
 /// The expiring marks sort last. Only ZooKeeper keeps them, but the search must be complete on every store.
 fn expired_marks_are_reached(fixture: &Fixture, kept: usize) {
-    let client = fixture.steady_client();
+    // The jobs keep the servers busy for a long time, and none of them may lose its lock in a stall.
+    let (ttl, timeout) = (30_000 * MS, 8_000 * MS);
+    let client = fixture.client_with(|config| {
+        let config = config.max_ttl(ttl).ttl(ttl).node_timeout(timeout);
+        config.restart_guard(RestartGuard::Off)
+    });
     let run = async |name: String, expiry: Duration| {
         let job = client.lock(name).once_for(UNIX_EPOCH + 1_000 * MS);
         let outcome = job.expire_after(expiry).run(async |_held| Ok::<_, ()>(()));
@@ -36,6 +42,7 @@ fn expired_marks_are_reached(fixture: &Fixture, kept: usize) {
     });
 }
 
+#[support::tier(full, "runs ten thousand jobs")]
 #[test]
 fn on_redis() {
     expired_marks_are_reached(&Fixture::redis(1), 0);
