@@ -22,9 +22,11 @@ fn replication(server: &Server, field: &str) -> String {
     server.patient_probe().info("replication")[field].clone()
 }
 
-fn misses_replica(report: &Report) -> bool {
+/// The port matters, since the other shards' replicas may not be in sync yet.
+fn misses_replica(report: &Report, primary: &Server) -> bool {
+    let words = format!(":{} is missing or not in sync", primary.public_port());
     let mut findings = report.findings.iter();
-    findings.any(|finding| finding.measured.contains("is missing or not in sync"))
+    findings.any(|finding| finding.measured.contains(&words))
 }
 
 /// From Redis 8.4 on, the backlog comes from an atomic migration of a slot without locks. On other servers it comes
@@ -58,7 +60,7 @@ async fn stopped_replica_is_an_obstacle() {
     assert!(eventually(WAIT, has_noticed));
     let report = client.check_restart(Duration::ZERO).await.unwrap();
     assert_eq!(report.may_restart, Some(false), "{report}");
-    assert!(misses_replica(&report), "{report}");
+    assert!(misses_replica(&report, &cluster.servers[0]), "{report}");
 }
 
 /// The cluster lists the old primary as a primary without slots, and not as a replica, until it is back.
@@ -79,7 +81,7 @@ async fn crashed_primary_is_a_missing_replica_of_its_successor() {
     loop {
         let report = client.check_restart(Duration::ZERO).await.unwrap();
         assert_eq!(report.may_restart, Some(false), "{report}");
-        if misses_replica(&report) {
+        if misses_replica(&report, &cluster.servers[3]) {
             break;
         }
         assert!(std::time::Instant::now() < deadline, "{report}");
