@@ -33,6 +33,32 @@ fn waiter_subscribes_and_retries_on_release() {
     assert!(outcome.try_recv().unwrap().is_ok());
 }
 
+/// A stalled connection confirms a subscription that it already had, and may then fail without another disconnect.
+#[test]
+fn waiter_polls_once_a_subscribed_node_is_down() {
+    for is_down in [false, true] {
+        let mut scene = Scene::new();
+        let _outcome = scene.acquire(Wait::Forever);
+        let refuse = |scene: &mut Scene| {
+            let requests = scene.requests();
+            scene.answer(&requests, held_by_another);
+            kinds(&requests)
+        };
+        (0..3).for_each(|_| drop(refuse(&mut scene)));
+        let key: Arc<[u8]> = Arc::from(&b"{job}"[..]);
+        (0..2).for_each(|node| scene.event(node, Event::Subscribed(Arc::clone(&key))));
+        if is_down {
+            scene.event(1, Event::Down(crate::proto::FaultKind::Timeout.into()));
+        }
+        scene.after(ms(21));
+        refuse(&mut scene);
+        scene.requests();
+        // The node that is left cannot announce a release for a quorum.
+        scene.after(ms(400));
+        assert_eq!(scene.requests().is_empty(), !is_down);
+    }
+}
+
 #[test]
 fn timeouts_behind_local_holder_send_no_requests() {
     let mut scene = Scene::new();
