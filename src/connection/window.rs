@@ -40,8 +40,8 @@ const MOST_SHRINKAGE: f64 = 0.75;
 /// would get ever smaller, and cost the node more for each lock. TCP calls that the silly window syndrome.
 const BATCH: f64 = 64.0;
 
-/// Events that are less than this far apart belong to one overload.
-const EPISODE: Duration = Duration::from_secs(60);
+/// A node has caught up when its window has been open for this long. Shorter gaps belong to the same overload.
+const CAUGHT_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// How many requests a node may have in flight.
 pub(super) struct Window {
@@ -65,8 +65,9 @@ struct Closed {
     busy_at: Instant,
     /// When the queue was last no longer than the target.
     relieved_at: Option<Instant>,
-    /// Since when the window has been at its smallest, and the round trip at that time.
-    smallest_since: Option<(Instant, Duration)>,
+    /// While the window shrinks as fast as it can, or is small: when the current round trip began, and how long the one
+    /// before it took.
+    squeeze: Option<(Instant, Option<Duration>)>,
     /// The reply to the requests that do not fit. There may be thousands a second, so it is made once.
     fault: Fault,
 }
@@ -119,7 +120,7 @@ impl Window {
             return None;
         }
         if queued <= self.timeouts(CLOSING_TIMEOUTS) {
-            let has_caught_up = |at: &mut Instant| now.since(*at) >= EPISODE;
+            let has_caught_up = |at: &mut Instant| now.since(*at) >= CAUGHT_UP_AFTER;
             return self
                 .behind_at
                 .take_if(has_caught_up)
@@ -132,7 +133,7 @@ impl Window {
             waiting: 0,
             busy_at: now,
             relieved_at: None,
-            smallest_since: None,
+            squeeze: None,
             fault: Fault::skipped(),
         });
         let is_new = self.behind_at.replace(now).is_none();
@@ -157,22 +158,28 @@ impl Window {
         }
         closed.size = smallest.max(closed.size + step * answers.count as f64);
 
-        // A route that gets longer gradually looks like a queue, except that not even the smallest window shortens it.
+        // A route that gets longer gradually looks like a queue, except that a smaller window does not shorten it.
         let round_trip = now.since(answers.sent);
         closed.lag = round_trip;
         if step >= 0.0 {
             closed.relieved_at = Some(now);
         }
-        let is_relieved = closed.relieved_at.is_some_and(|at| now.since(at) < EPISODE);
-        match closed.smallest_since {
-            _ if is_relieved || answers.in_flight as f64 > 2.0 * SMALLEST => {
-                closed.smallest_since = None;
-            }
+        // After a recent relief the delay is more likely the other clients' queue. A needed node cannot wait to find out.
+        let is_recent = |at| now.since(at) < farthest;
+        let is_relieved = closed.is_spare && closed.relieved_at.is_some_and(is_recent);
+        let is_small = answers.in_flight as f64 <= 2.0 * SMALLEST;
+        let is_squeezed = is_small || closed.is_spare && step <= -MOST_SHRINKAGE;
+        match closed.squeeze {
+            _ if is_relieved || !is_squeezed || step >= 0.0 => closed.squeeze = None,
+            None => closed.squeeze = Some((now, None)),
             Some((since, _)) if answers.sent < since => {}
-            Some((_, last)) if last.abs_diff(round_trip) <= last / 8 => {
-                self.distance = self.distance.max(round_trip.min(farthest));
+            Some((_, Some(last)))
+                if last.abs_diff(round_trip) <= last / 8 && round_trip <= farthest =>
+            {
+                (self.distance, self.closed) = (round_trip, None);
+                return;
             }
-            _ => closed.smallest_since = Some((now, round_trip)),
+            Some(_) => closed.squeeze = Some((now, Some(round_trip))),
         }
 
         if queued > target / 2 || was_full {
@@ -195,6 +202,9 @@ impl Window {
     pub(super) fn set_use(&mut self, is_spare: bool, waiting: usize) {
         if let Some(closed) = &mut self.closed {
             (closed.is_spare, closed.waiting) = (is_spare, waiting);
+            if is_spare {
+                closed.size = closed.size.max(SMALLEST);
+            }
         }
     }
 
@@ -209,9 +219,9 @@ impl Window {
         (closed.is_spare && closed.is_full(in_flight)).then_some(&closed.fault)
     }
 
-    /// The same for a release or a subscription, which get twice the room. Most releases follow a request that had room,
-    /// and so are never held back. But those of other processes' tickets can overload a node by themselves.
-    pub(super) fn refusal_of_release(&self, in_flight: usize) -> Option<&Fault> {
+    /// The same for a request that no lease would send again, such as a release. Those get twice the room. Most follow a
+    /// request that had room, and so are never held back. But those of tickets can overload a node by themselves.
+    pub(super) fn refusal_of_follow_up(&self, in_flight: usize) -> Option<&Fault> {
         let closed = self.closed.as_ref()?;
         (closed.is_spare && in_flight as f64 >= 2.0 * closed.size).then_some(&closed.fault)
     }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use crate::proto::RequestId;
+use crate::proto::{NO_ENTRY, RequestId};
 
 /// Identifies one call of `acquire`.
 pub(crate) type WaiterId = NonZeroU64;
@@ -13,7 +13,7 @@ pub(crate) struct LockId(pub(super) u32);
 
 impl LockId {
     /// Used for requests that concern no lock.
-    pub(super) const NONE: LockId = LockId(u32::MAX);
+    pub(super) const NONE: LockId = LockId(NO_ENTRY);
 
     /// Extracts the lock id from a request id.
     pub(super) fn of(request: RequestId) -> Self {

@@ -109,7 +109,7 @@ impl FaultKind {
             FaultKind::Protocol => "unintelligible answer",
             FaultKind::ServerError => "server error",
             FaultKind::Register => "fencing register not raised",
-            FaultKind::Overloaded => "queue full",
+            FaultKind::Overloaded => "overloaded",
             FaultKind::Restarting => "does not count yet",
             FaultKind::Duplicate => "duplicate",
             FaultKind::NotSetUp => "not set up for locks",

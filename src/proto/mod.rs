@@ -61,6 +61,14 @@ pub(crate) use work::{PendingRelease, Work};
 /// Identifies a request in its reply. The requests of one round share one id across the nodes.
 pub(crate) type RequestId = u64;
 
+/// The lower half of a request's id names the engine's entry for its lock, or is this if there is none.
+pub(crate) const NO_ENTRY: u32 = u32::MAX;
+
+/// Whether the reply goes to one of those entries. That is not so for the renewal of a ticket.
+pub(crate) fn concerns_an_entry(id: RequestId) -> bool {
+    id as u32 != NO_ENTRY
+}
+
 /// What the engine asks of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {

@@ -63,6 +63,16 @@ fn another_ttl_or_request_ends_an_extension_batch() {
     );
 }
 
+#[test]
+fn outdated_extension_that_a_batch_misses_is_not_repeated() {
+    let mut bench = with_batch_in_flight();
+    bench.now = bench.now.after(Duration::from_millis(1_001));
+    says_with_marker(&mut bench, "*2\r\n:1\r\n:0\r\n");
+    let kinds = Vec::from_iter(bench.answers().iter().map(|(_, reply)| kind(reply)));
+    assert_eq!(kinds, [None, Some(FaultKind::Timeout)]);
+    assert_eq!(calls(&mut bench), [""; 0]);
+}
+
 /// If the single call finds the key, a proxy has routed the batch by its first key, and gets no further batches.
 #[test]
 fn extension_that_a_batch_misses_is_repeated_alone() {

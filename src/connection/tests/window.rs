@@ -134,7 +134,7 @@ fn route_that_grows_gradually_is_found_to_be_distance() {
         route.distance += 10 * MS;
         route.run(20);
     }
-    assert!(route.run(60_000).skipped > 0);
+    assert!(route.run(12_000).skipped > 0);
     assert_eq!(route.run(60_000).skipped, 0);
 }
 
@@ -142,7 +142,16 @@ fn route_that_grows_gradually_is_found_to_be_distance() {
 fn slow_node_that_becomes_distant_gets_every_request_again() {
     let mut route = Route::overloaded();
     (route.service_time, route.distance) = (Duration::ZERO, 2_400 * MS);
-    route.run(100_000);
+    route.run(45_000);
+    assert_eq!(route.run(10_000).skipped, 0);
+}
+
+#[test]
+fn needed_node_that_becomes_distant_is_not_throttled_for_long() {
+    let mut route = Route::overloaded();
+    (route.service_time, route.distance) = (Duration::ZERO, 300 * MS);
+    route.is_spare = false;
+    route.run(7_000);
     assert_eq!(route.run(10_000).skipped, 0);
 }
 

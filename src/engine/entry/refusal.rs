@@ -156,7 +156,10 @@ impl Refusal {
         let timeout = waiter.spec.terms.timing.node_timeout();
         common.nodes.explain_timeouts(&mut self.votes, timeout);
         let headline = self.headline(self.overload(waiter, common), common);
-        if let Headline::Overloaded(_) | Headline::Unavailable = headline {
+        // A long route is no fault of the nodes, and its error has advice of its own.
+        if let Headline::Overloaded(Overload::Calls | Overload::Extensions { .. })
+        | Headline::Unavailable = headline
+        {
             common.nodes.name_slow_nodes(&mut self.votes);
         }
         Attempt {

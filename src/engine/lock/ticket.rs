@@ -39,6 +39,7 @@ impl LockContext<'_> {
             return self.release_keys(Loss::Released, None, now);
         }
         if detach {
+            lease.send_skipped_at_once(self.common);
             self.detach(now);
         }
         answer(reply, secret);

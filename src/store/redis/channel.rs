@@ -98,6 +98,13 @@ pub(crate) struct RedisChannel {
 /// first reply would be held back until TCP had delivered its last request.
 const MAX_UNCHECKED: usize = 24;
 
+/// Whether `op` is an extension that was sent over two thirds of its TTL ago, so that its lease has sent a later one or
+/// is about to end. After a long hang a node's batches miss every key, and repeating each of those extensions alone
+/// would keep the node busy for longer than the hang.
+fn is_outdated(op: &Op, sent: Instant, now: Instant) -> bool {
+    matches!(op, Op::Extend { ttl_millis, .. } if now.since(sent) > Duration::from_millis(ttl_millis / 3 * 2))
+}
+
 impl RedisChannel {
     /// A channel whose transport is not open yet.
     pub(crate) fn new(keyspace: Keyspace) -> Self {
@@ -467,7 +474,18 @@ impl RedisChannel {
                 self.pipeline.expect(1, Purpose::Login(Step::Services), now);
             }
             Purpose::InBatch(ref work) if !self.batch.on_reply(work, first) => {
-                return Ok(self.repeat(purpose, sent, now));
+                return Ok(match purpose {
+                    Purpose::InBatch(Work::Request(id, op)) if is_outdated(&op, sent, now) => {
+                        let reply = Reply::Failed(FaultKind::Timeout.into());
+                        Some(Output::Reply {
+                            id,
+                            op,
+                            reply,
+                            sent,
+                        })
+                    }
+                    purpose => self.repeat(purpose, sent, now),
+                });
             }
             Purpose::Work(Work::Request(id, op)) | Purpose::InBatch(Work::Request(id, op)) => {
                 let reply = self.read_reply(&op, replies);

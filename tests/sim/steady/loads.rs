@@ -91,7 +91,7 @@ pub struct Calls {
 pub struct Service {
     pub world: World,
     load: Load,
-    clients: Vec<(ProcessId, Client)>,
+    pub clients: Vec<(ProcessId, Client)>,
     pub calls: RefCell<Calls>,
     pub lost: RefCell<Vec<String>>,
 }
@@ -134,7 +134,7 @@ impl Service {
         finish(&self.world, &self.world.spawn(*process, call), ms(5_000))
     }
 
-    fn ticket(&self, index: usize) -> LeaseTicket {
+    pub fn ticket(&self, index: usize) -> LeaseTicket {
         let (process, client) = &self.clients[0];
         let lock = client.lock(format!("ticket:{index}"));
         let call = async move { lock.acquire().await.unwrap().detach().await.unwrap() };

@@ -62,6 +62,38 @@ fn slow_node_keeps_no_key_of_a_released_lock() {
     world.end();
 }
 
+/// Nothing restores a ticket's key, so a node that misses it or one TTL of renewals is lost as a reserve.
+#[test]
+fn tickets_keep_their_keys_on_a_slow_node() {
+    let (world, service) = beside_a_slow_node();
+    let tickets = Vec::from_iter((10..14).map(|index| service.ticket(index)));
+    let (process, client) = service.clients[0].clone();
+    for ticket in tickets.iter().cycle().take(60) {
+        let (client, ticket) = (client.clone(), ticket.clone());
+        let renew = async move { client.renew_ticket(&ticket).await.map(drop) };
+        finish(&world, &world.spawn(process, renew), ms(100)).unwrap();
+        run(&world, ms(1_000));
+    }
+    for index in 10..14 {
+        assert_eq!(world.cluster().copies(format!("ticket:{index}")), 5);
+    }
+    world.end();
+}
+
+#[test]
+fn minimum_hold_ends_on_a_slow_node_too() {
+    let world = Place::OneOfFive.world(1);
+    let _service = Service::start(&world, Load::AtLeast);
+    Fault::Slow(0.8).apply(&world.server(0), 0, Load::FREE_NAMES_DEMAND);
+    run(&world, ms(30_000));
+    world.end_outside();
+    // That covers the backlog and the minimum, but not the TTL.
+    run(&world, ms(6_000));
+    let keys = world.server(0).keys();
+    assert!(!keys.iter().any(|key| key.contains("order:")), "{keys:?}");
+    world.end();
+}
+
 #[test]
 fn error_names_the_slow_node_and_the_dead_ones() {
     let (world, service) = beside_a_slow_node();

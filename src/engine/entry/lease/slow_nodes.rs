@@ -7,6 +7,7 @@ use super::Lease;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
 use crate::engine::entry::extension::PendingExtension;
+use crate::engine::id::LockId;
 use crate::engine::meters::Meter;
 use crate::proto::{FaultKind, Reply, RequestId};
 use crate::quorum::{NodeSet, Timing};
@@ -56,6 +57,10 @@ impl Lease {
         if let Some(extension) = replaced.or(current.filter(|current| current.id() == skipped.id)) {
             extension.withdraw(skipped.nodes);
         }
+        for (_, unanswered) in self.retired.iter_mut().filter(|(id, _)| *id == skipped.id) {
+            *unanswered = unanswered.minus(skipped.nodes);
+        }
+        self.retired.retain(|(_, nodes)| !nodes.is_empty());
         (skipped.id, skipped.timing) = (id, timing);
         for node in skipped.nodes.iter() {
             let kind = FaultKind::Overloaded;
@@ -87,6 +92,19 @@ impl Lease {
             }
             self.keys_expire = self.keys_expire.max(timing.gone(now));
             common.outbox.send(node, id, self.extend(timing, restore));
+        }
+    }
+
+    /// Sends the waiting request without a turn, because the lease becomes a ticket, which restores no key (P40).
+    pub(crate) fn send_skipped_at_once(&self, common: &mut CommonState) {
+        let Some(skipped) = &self.skipped else {
+            return;
+        };
+        let confirmed = self.presence.not_restorable(common.quorum);
+        for node in skipped.nodes.iter() {
+            let extend = self.extend(skipped.timing, !confirmed.contains(node));
+            let id = common.outbox.new_id(LockId::NONE);
+            common.outbox.send(node, id, extend);
         }
     }
 
