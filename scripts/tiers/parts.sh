@@ -39,7 +39,7 @@ fuzz              the targets of tests/fuzz under cargo-fuzz, ten minutes each; 
 network           networks of containers'
 
 # The tests of the contract that differ between the tiers, apart from those of the parts traffic and failovers.
-LONG_CONTRACT='on_postgres_pooler|addresses|simultaneous_try_acquires'
+LONG_CONTRACT='on_postgres_pooler|addresses|many_marks|simultaneous_try_acquires'
 
 # Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
 # selects it, and the last line selects all, so every test is in one part.
