@@ -55,7 +55,6 @@ tests:
       - {series: 'quorumlock_node_state{node="a",state="down"}', values: "0x15"}
       - {series: 'quorumlock_node_drift_allowance_used_ratio{node="a"}', values: "0.4x15"}
       # A node was slow for a moment.
-      - {series: 'quorumlock_node_failures_total{node="a",kind="overloaded"}', values: "0x5 500x10"}
       - {series: 'quorumlock_grants_total{margin="0"}', values: "0x5 1x10"}
       - {series: 'quorumlock_grants_total{margin="2"}', values: "0+9x15"}
       - {series: 'quorumlock_acquires_total{outcome="contended"}', values: "0+9x15"}
@@ -67,6 +66,13 @@ tests:
       - {series: 'quorumlock_extension_lag_seconds_bucket{le="+Inf"}', values: "0+1x15"}
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS[15m])', eval_time: 15m, exp_samples: []}
+
+  - name: a node falls behind in one burst
+    interval: 15s
+    input_series:
+      - {series: 'quorumlock_node_failures_total{node="a",kind="overloaded"}', values: "0x9 500 900x50"}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[15m])', eval_time: 15m, exp_samples: []}
 
   - name: a node in a restart loop never has a vote
     interval: 20s
