@@ -141,7 +141,7 @@ impl Window {
     }
 
     fn resize(&mut self, answers: &Answers, queued: Duration, now: Instant) {
-        let [mut target, patience, farthest] =
+        let [mut target, patience, mut farthest] =
             [TARGET_TIMEOUTS, CLOSING_TIMEOUTS, FARTHEST_TIMEOUTS].map(|n| self.timeouts(n));
         let Some(closed) = &mut self.closed else {
             return;
@@ -150,6 +150,8 @@ impl Window {
         if !closed.is_spare {
             // Rounds wait for this node, so it must answer well within their timeout, if need be one at a time.
             (target, smallest) = (self.node_timeout / 2, 1.0);
+            // At a greater distance they would time out anyway, and in a queue they would delay the extensions.
+            farthest = self.node_timeout.max(LEAST_TIMEOUT);
         }
         let was_full = closed.is_full(answers.in_flight);
         let step = (1.0 - queued.div_duration_f64(target)).max(-MOST_SHRINKAGE);
