@@ -282,9 +282,10 @@ impl Hub {
 
     /// Applies the windows of the nodes that are far behind (P41). Returns whether that has sent anything.
     fn apply_windows(&mut self, now: Instant) -> bool {
-        self.engine.admission = Admission::Unlimited;
         let is_open = |node: &Connection| node.lag().is_none();
         if self.nodes.iter().all(is_open) && !self.engine.has_skipped_leases() {
+            self.engine
+                .set_slow_nodes(NodeSet::EMPTY, Admission::Unlimited);
             return false;
         }
         let healthy = self.engine.healthy_nodes(now);
@@ -294,13 +295,14 @@ impl Hub {
             has_sent |= self.send_skipped(index, spare.contains(index), now);
         }
         // Without a healthy quorum no room may ever come, and only rounds show that a failing node has recovered.
-        if !needed.is_empty() && self.quorum().reached_by(healthy) {
-            self.engine.admission = if needed.iter().any(|index| self.nodes[index].is_full()) {
-                Admission::NoRound
-            } else {
-                Admission::OneRound
-            };
-        }
+        let admission = if needed.is_empty() || !self.quorum().reached_by(healthy) {
+            Admission::Unlimited
+        } else if needed.iter().any(|index| self.nodes[index].is_full()) {
+            Admission::NoRound
+        } else {
+            Admission::OneRound
+        };
+        self.engine.set_slow_nodes(spare.or(needed), admission);
         has_sent
     }
 

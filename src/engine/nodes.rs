@@ -50,6 +50,8 @@ pub(crate) struct Nodes {
     stalled: NodeSet,
     /// The silent nodes for which callers still wait: see [`Event::Late`](crate::proto::Event::Late).
     late: NodeSet,
+    /// The nodes whose windows are closed (P41).
+    behind: NodeSet,
     clocks: Clocks,
     /// The longest start-up that leaves a single try the time for its round.
     longest_start: Duration,
@@ -169,6 +171,7 @@ impl Nodes {
             last_voters: NodeSet::EMPTY,
             stalled: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
+            behind: NodeSet::EMPTY,
             clocks: Clocks::new(config, quorum),
             longest_start: config.try_limit.saturating_sub(config.node_timeout),
             starting_since: Some(now),

@@ -28,6 +28,10 @@ impl Nodes {
         }
     }
 
+    pub(in crate::engine) fn set_behind(&mut self, nodes: NodeSet) {
+        self.behind = nodes;
+    }
+
     pub(in crate::engine) fn set_latency(&mut self, node: usize, latency: Duration) {
         let node = &mut self.nodes[node];
         if node.latency.is_zero() || latency < node.least_latency {
@@ -66,7 +70,9 @@ impl Nodes {
         let least = self.ready().iter().map(delay).min().unwrap_or_default();
         let tolerated = (least * SLOW_FACTOR).max(self.node_timeout / SLOW_FACTOR);
         for (node, vote) in votes.iter_mut().enumerate() {
-            if *vote == Vote::NotWaitedFor && delay(node) > tolerated {
+            // A closed window keeps a node's latency short, and makes the calls wait instead.
+            let is_slow = self.behind.contains(node) || delay(node) > tolerated;
+            if *vote == Vote::NotWaitedFor && is_slow {
                 let millis = self.latency(node).as_millis();
                 let detail = format!("its latest reply took {millis} ms");
                 *vote = Vote::Failed(Fault::new(FaultKind::Overloaded, detail));

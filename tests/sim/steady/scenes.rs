@@ -98,12 +98,21 @@ fn minimum_hold_ends_on_a_slow_node_too() {
 fn error_names_the_slow_node_and_the_dead_ones() {
     let (world, service) = beside_a_slow_node();
     (3..5).for_each(|node| world.server(node).kill());
-    run(&world, ms(10_000));
-    let error = service.calls.take().last_error;
-    for node in [1, 4, 5] {
-        assert!(error.contains(&format!("memory-{node}:")), "{error}");
+    run(&world, ms(3_000));
+    service.calls.take();
+    let mut errors = Vec::new();
+    for _ in 0..100 {
+        run(&world, ms(100));
+        let calls = service.calls.take();
+        errors.extend((calls.failed > 0).then_some(calls.last_error));
     }
-    assert!(!error.contains("the client is overloaded"), "{error}");
+    assert!(errors.len() > 10, "{errors:?}");
+    for error in errors {
+        for node in [1, 4, 5] {
+            assert!(error.contains(&format!("memory-{node}:")), "{error}");
+        }
+        assert!(!error.contains("the client is overloaded"), "{error}");
+    }
     world.end();
 }
 
@@ -128,7 +137,12 @@ fn slower_of_two_needed_nodes_is_limited() {
     let (world, service) = beside_a_slow_node();
     Fault::Slow(0.25).apply(&world.server(1), 0, Load::FREE_NAMES_DEMAND);
     world.server(4).kill();
-    run(&world, ms(60_000));
+    run(&world, ms(30_000));
+    service.calls.take();
+    run(&world, ms(30_000));
+    // If the calls depended on the slower node, fewer than a tenth of them would succeed.
+    let calls = service.calls.take();
+    assert!(calls.done > calls.failed / 6, "{calls:?}");
     for node in [0, 1] {
         let lag = world.server(node).lag();
         assert!(lag < MOST_LAG, "node {node}: {lag:?}");
