@@ -61,7 +61,8 @@ impl Client {
     /// arrives.
     ///
     /// The nodes are queried over the client's own connections. Every key that is found counts, even on a node whose
-    /// grants do not count yet. Once a quorum has answered, the other nodes get one `node_timeout`. A node that does
+    /// grants do not count yet. Once a quorum has answered, the other nodes get one `node_timeout`,
+    /// after their first connection. A node that does
     /// not answer by then is listed with its [`Fault`](crate::Fault), and so is a recently restarted node that has no
     /// key. If those nodes could change the result, the state is
     /// [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
@@ -217,7 +218,7 @@ impl Client {
             Ok(nodes) => nodes,
             Err(error) => return vec![Err(unusable(error)); self.names().len()],
         };
-        let replies = nodes.gather(&read, ReplyWait::AfterQuorum);
+        let replies = nodes.gather(&read, ReplyWait::AfterQuorumConnected);
         let late = || {
             let millis = nodes.node_timeout.as_millis();
             let detail = format!("no answer within {millis} ms after a quorum");

@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::{Broadcaster, NodeReply};
 use crate::clock::Instant;
-use crate::proto::{AdminOp, AdminReply, NodeState, NodeStatus};
+use crate::proto::{AdminOp, AdminReply, NodeState};
 
 /// How long to wait for nodes that have not replied.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub(crate) enum ReplyWait {
     Unlimited,
     /// The same, but for only one `node_timeout` once a quorum has answered.
     AfterQuorum,
+    /// The same, but that time starts again while a node makes its first connection, and after a request was repeated.
+    AfterQuorumConnected,
     /// For one `node_timeout`. It starts again while a node is connecting, which has a time limit of its own, and after
     /// a request was repeated.
     OneRound,
@@ -68,7 +70,7 @@ impl Replies {
             if let Either::Left((reply, _)) = select(self.pending.next(), timeout).await {
                 break reply?;
             }
-            if self.reply_wait != ReplyWait::OneRound || !self.was_connecting.load(Relaxed) {
+            if self.reply_wait == ReplyWait::AfterQuorum || !self.was_connecting.load(Relaxed) {
                 return None;
             }
             self.deadline = None;
@@ -102,17 +104,30 @@ impl Replies {
         count(&self.until(|replies| count(replies) >= enough).await)
     }
 
+    async fn note_connections(&self, is_awaited: impl Fn(&NodeState) -> bool) {
+        let statuses = self.nodes.statuses().await;
+        let is_connecting = statuses.iter().any(|node| is_awaited(&node.state));
+        self.was_connecting.store(is_connecting, Relaxed);
+    }
+
     /// Starts the timeout if that is due, and returns its end.
     async fn deadline(&mut self) -> Option<Instant> {
         if self.deadline.is_none() {
+            let has_quorum = self.answered >= self.nodes.quorum().needed();
             match self.reply_wait {
-                ReplyWait::AfterQuorum if self.answered >= self.nodes.quorum().needed() => {}
-                ReplyWait::AfterQuorum | ReplyWait::Unlimited => return None,
+                ReplyWait::AfterQuorum if has_quorum => {}
+                ReplyWait::AfterQuorumConnected if has_quorum => {
+                    self.note_connections(|state| {
+                        matches!(state, NodeState::Connecting { why: None })
+                    })
+                    .await;
+                }
+                ReplyWait::AfterQuorum | ReplyWait::AfterQuorumConnected | ReplyWait::Unlimited => {
+                    return None;
+                }
                 ReplyWait::OneRound => {
-                    let connects =
-                        |node: &NodeStatus| matches!(node.state, NodeState::Connecting { .. });
-                    let is_connecting = self.nodes.statuses().await.iter().any(connects);
-                    self.was_connecting.store(is_connecting, Relaxed);
+                    self.note_connections(|state| matches!(state, NodeState::Connecting { .. }))
+                        .await;
                 }
             }
             self.deadline = Some(self.nodes.now().after(self.nodes.node_timeout));
