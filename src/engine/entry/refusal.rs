@@ -103,14 +103,16 @@ impl Refusal {
         (self.votes.iter()).any(|vote| matches!(vote, Vote::Shared { .. }))
     }
 
-    /// Why flow control held `waiter` back, if enough nodes were usable but were not asked in time.
+    /// Whether enough nodes were usable, but were not asked or did not answer in time.
+    fn had_usable_quorum(&self, quorum: Quorum) -> bool {
+        let is_usable = |vote: &&Vote| matches!(vote, Vote::NotWaitedFor | Vote::Granted);
+        self.votes.iter().filter(is_usable).count() >= quorum.needed()
+    }
+
+    /// Why flow control held `waiter` back, if that is why it failed.
     fn overload(&self, waiter: &Waiter, common: &CommonState) -> Option<Overload> {
-        let unasked = self
-            .votes
-            .iter()
-            .filter(|vote| matches!(vote, Vote::NotWaitedFor | Vote::Granted));
         let overload = common.scheduler.overload(waiter.entered, common.leases);
-        overload.filter(|_| unasked.count() >= common.quorum.needed())
+        overload.filter(|_| self.had_usable_quorum(common.quorum))
     }
 
     fn headline(&self, overload: Option<Overload>, common: &CommonState) -> Headline {
@@ -159,6 +161,7 @@ impl Refusal {
         // A long route is no fault of the nodes, and its error has advice of its own.
         if let Headline::Overloaded(Overload::Calls | Overload::Extensions { .. })
         | Headline::Unavailable = headline
+            && self.had_usable_quorum(common.quorum)
         {
             common.nodes.name_slow_nodes(&mut self.votes);
         }

@@ -8,7 +8,7 @@ use quorumlock::{FaultKind, KeyState};
 use super::case::MOST_LAG;
 use super::faults::{Fault, Place};
 use super::loads::{Load, Service};
-use crate::common::{JOB, acquire, connected, finish, ms, run};
+use crate::common::{JOB, acquire, acquiring, connected, finish, ms, run};
 
 /// A service on five nodes. The first has served half of its load for so long that its window is closed.
 fn beside_a_slow_node() -> (World, Rc<Service>) {
@@ -169,6 +169,46 @@ fn status_gives_a_late_node_one_timeout() {
         assert_eq!(is_late, is_listed_as_failed, "{status}");
         world.end();
     }
+}
+
+/// Each run of the command is a new client, and its handshake takes several round trips.
+#[test]
+fn status_of_a_new_client_waits_for_a_distant_node() {
+    let world = Place::OneOfThree.world(1);
+    world.server(0).latency(ms(190), ms(190));
+    let holder = connected(&world, world.cluster().config());
+    run(&world, ms(3_000));
+    let _guard = acquire(&world, &holder);
+    run(&world, ms(500));
+    let (process, client) = world.client(world.cluster().config()).unwrap();
+    let task = world.spawn(process, async move { client.status(JOB).await.unwrap() });
+    let status = finish(&world, &task, ms(3_000));
+    assert!(
+        matches!(status.nodes[0].state, KeyState::Lock { .. }),
+        "{status}"
+    );
+    world.end();
+}
+
+/// The end of the restart delay restores the quorum, although the third node has become slower.
+#[test]
+fn slower_node_does_not_hide_when_votes_return() {
+    let world = Place::OneOfThree.world(1);
+    let me = connected(&world, world.cluster().config());
+    world.server(0).latency(ms(75), ms(75));
+    run(&world, ms(1_000));
+    let _other = finish(
+        &world,
+        &world.spawn(me.0, me.1.lock("other").into_future()),
+        ms(1_000),
+    );
+    run(&world, ms(1_000));
+    world.server(1).restart_empty();
+    world.server(2).kill();
+    run(&world, ms(3_000));
+    let error = acquiring(&world, &me, ms(0)).unwrap_err();
+    assert!(error.attempt().unwrap().retry_after().is_some(), "{error}");
+    world.end();
 }
 
 /// Each reply of the node comes after the next extension. Restoring extensions share no batch, so they would cost the
