@@ -51,7 +51,7 @@ impl Lock {
     /// Sets the longest time for which the guard may hold the lock, overriding the client's `max_hold`. The limit
     /// ends at [`Guard::detach`](crate::Guard::detach), since a ticket does not carry it.
     ///
-    /// The limit counts from the grant, even if the call is polled later. One exception concerns a
+    /// The limit counts from the grant, or from that of a set's last lock, even if the call is polled later. One exception concerns a
     /// [semaphore](crate::Client::semaphore) or [`Lock::any`]: while a client's first two waiting calls are not polled, a grant
     /// may have the limit of another of them, which is longer, but less than twice as long.
     pub fn max_hold(mut self, limit: Duration) -> Self {
