@@ -228,6 +228,19 @@ fn full_window_skips_all_but_releases_and_the_founding_record() {
 }
 
 #[test]
+fn reads_that_waited_for_a_stall_obey_the_window() {
+    let mut bench = behind();
+    let read = |id| Request {
+        id,
+        op: Op::Admin(AdminOp::Time),
+    };
+    bench.node.admin_queue.extend((0..100).map(read));
+    bench.node.send_admin_queue(bench.now);
+    assert_eq!(bench.node.channel.in_flight(), 16);
+    assert!(bench.answers().len() >= 84);
+}
+
+#[test]
 fn releases_beyond_the_window_stay_pending_until_they_expire() {
     let mut bench = behind();
     for id in 0..5_000 {
