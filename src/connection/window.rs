@@ -65,9 +65,13 @@ struct Closed {
     busy_at: Instant,
     /// When the queue was last no longer than the target.
     relieved_at: Option<Instant>,
+    /// The longest round trip since the window closed.
+    longest: Duration,
     /// While the window shrinks as fast as it can, or is small: when the current round trip began, and how long the one
     /// before it took.
     squeeze: Option<(Instant, Option<Duration>)>,
+    /// The size that confirms a newly estimated distance. A queue would stop the window's growth before that.
+    opens_at: f64,
     /// The reply to the requests that do not fit. There may be thousands a second, so it is made once.
     fault: Fault,
 }
@@ -133,7 +137,9 @@ impl Window {
             waiting: 0,
             busy_at: now,
             relieved_at: None,
+            longest: round_trip,
             squeeze: None,
+            opens_at: f64::INFINITY,
             fault: Fault::skipped(),
         });
         let is_new = self.behind_at.replace(now).is_none();
@@ -162,7 +168,7 @@ impl Window {
 
         // A route that gets longer gradually looks like a queue, except that a smaller window does not shorten it.
         let round_trip = now.since(answers.sent);
-        closed.lag = round_trip;
+        (closed.lag, closed.longest) = (round_trip, closed.longest.max(round_trip));
         if step >= 0.0 {
             closed.relieved_at = Some(now);
         }
@@ -178,15 +184,19 @@ impl Window {
             Some((_, Some(last)))
                 if last.abs_diff(round_trip) <= last / 8 && round_trip <= farthest =>
             {
-                (self.distance, self.closed) = (round_trip, None);
-                return;
+                // If shrinking has helped until the window could shrink no more, the rest may be a queue too.
+                let may_be_queue = closed.is_spare && is_small && round_trip < closed.longest / 2;
+                let growth = if may_be_queue { 4.0 } else { 1.0 };
+                (self.distance, closed.opens_at) = (round_trip, growth * closed.size);
+                closed.squeeze = None;
             }
             Some(_) => closed.squeeze = Some((now, Some(round_trip))),
         }
 
         if queued > target / 2 || was_full {
             closed.busy_at = now;
-        } else if now.since(closed.busy_at) > patience {
+        }
+        if closed.size >= closed.opens_at || now.since(closed.busy_at) > patience {
             self.closed = None;
         }
     }

@@ -94,6 +94,16 @@ fn slow_node_stays_busy_with_a_short_queue() {
 }
 
 #[test]
+fn very_slow_node_does_not_pass_for_a_distant_one() {
+    let mut route = Route::overloaded();
+    route.service_time = 20 * MS;
+    route.run(60_000);
+    route.service_time = 120 * MS;
+    let seen = route.run(300_000);
+    assert!(seen.longest < 20 * TIMEOUT, "{seen:?}");
+}
+
+#[test]
 fn needed_node_answers_within_the_timeout() {
     let mut route = Route::overloaded();
     route.is_spare = false;
