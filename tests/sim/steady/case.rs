@@ -60,7 +60,13 @@ impl Case {
         }
     }
 
+    fn is_severe(self) -> bool {
+        matches!(self.fault, Fault::Slow(share) if share < 0.5)
+    }
+
     fn run(self, seed: u64, demand: f64) -> Outcome {
+        // The backlog from before the window closes grows with the overload, and so does the time to work it off.
+        let t = if self.is_severe() { 3 * T } else { T };
         let world = self.place.world(seed);
         let service = Service::start(&world, self.load);
         run(&world, ms(3_000));
@@ -68,26 +74,26 @@ impl Case {
         let faulty = Vec::from_iter(self.place.faulty().map(|node| world.server(node)));
         let healthy = world.server(world.nodes() - 1);
         let (mut outcome, mut words_at_t) = (Outcome::default(), 0);
-        for second in 0..4 * T {
+        for second in 0..4 * t {
             for server in &faulty {
                 self.fault.apply(server, second, demand);
             }
             // Only lost locks count during the onset.
-            if second == T {
+            if second == t {
                 service.calls.take();
                 words_at_t = healthy.words();
             }
             run(&world, ms(1_000));
-            if (T - 5..T).contains(&second) {
+            if (t - 5..t).contains(&second) {
                 outcome.retained[0] = outcome.retained[0].max(world.retained());
-            } else if second >= 4 * T - 5 {
+            } else if second >= 4 * t - 5 {
                 outcome.retained[1] = outcome.retained[1].max(world.retained());
                 let lags = faulty.iter().map(|server| server.lag());
                 outcome.lag = lags.fold(outcome.lag, Duration::max);
             }
         }
         outcome.calls = service.calls.take();
-        outcome.demand = (healthy.words() - words_at_t) as f64 / (3 * T) as f64;
+        outcome.demand = (healthy.words() - words_at_t) as f64 / (3 * t) as f64;
         outcome.lost = service.lost.take();
 
         for server in &faulty {
@@ -112,8 +118,13 @@ impl Case {
         let under_way = rate * (distance + MOST_LAG).as_secs_f64();
         let [early, late] = outcome.retained;
         let grows = late > early + early / 2 && late > dead.retained[1] + under_way as usize;
-        // A node with a quarter of the needed capacity may still be working off the backlog from before its window closed.
-        let lags = outcome.lag > MOST_LAG && late > early / 2 && self.fault != Fault::Hung;
+        // The smallest windows of three clients are several seconds of work for a node that serves four calls a second.
+        let most_lag = if self.is_severe() {
+            ms(10_000)
+        } else {
+            MOST_LAG
+        };
+        let lags = outcome.lag > most_lag && self.fault != Fault::Hung;
         // A call may give a faulty node one timeout for each of its steps, and a contended call its whole wait.
         let longest = dead.calls.longest.max(ms(2_000)) + 3 * NODE_TIMEOUT;
         let rules = [

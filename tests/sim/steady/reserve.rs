@@ -12,9 +12,9 @@ const YOUNG_LOCKS: usize = 6;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rivals {
     None,
-    /// Two other clients try for each young lock about every four seconds.
+    /// Two other clients try for every second young lock about every four seconds.
     Try,
-    /// They wait for it.
+    /// They wait for it instead.
     Wait,
 }
 
@@ -39,7 +39,9 @@ fn losses(
         let name = format!("young:{index}");
         service.hold(name.clone());
         run(&world, ms(400));
-        for (process, client) in others.iter().filter(|_| rivals != Rivals::None) {
+        // Without a quorum, the retries for all six locks would be twice what the slow node can serve.
+        let has_rivals = rivals != Rivals::None && index % 2 == 1;
+        for (process, client) in others.iter().filter(|_| has_rivals) {
             let wait = ms(if rivals == Rivals::Wait { 60_000 } else { 0 });
             let (lock, clock) = (client.lock(&name).wait(wait), world.clone());
             drop(world.spawn(*process, async move {
