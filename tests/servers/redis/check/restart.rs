@@ -22,6 +22,14 @@ fn replication(server: &Server, field: &str) -> String {
     server.patient_probe().info("replication")[field].clone()
 }
 
+/// A cluster whose first primary has had its replica. One that has never connected leaves no backlog, and is not missed.
+fn replicated_cluster() -> ShardedCluster {
+    let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
+    let is_in_sync = || replication(&cluster.servers[3], "master_link_status") == "up";
+    assert!(eventually(WAIT, is_in_sync));
+    cluster
+}
+
 /// The port matters, since the other shards' replicas may not be in sync yet.
 fn misses_replica(report: &Report, primary: &Server) -> bool {
     let words = format!(":{} is missing or not in sync", primary.public_port());
@@ -53,7 +61,7 @@ async fn backlog_without_a_replica_is_no_obstacle() {
 
 #[tokio::test]
 async fn stopped_replica_is_an_obstacle() {
-    let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
+    let cluster = replicated_cluster();
     let client = client(&cluster).await;
     cluster.servers[3].kill();
     let has_noticed = || replication(&cluster.servers[0], "connected_slaves") == "0";
@@ -66,7 +74,7 @@ async fn stopped_replica_is_an_obstacle() {
 /// The cluster lists the old primary as a primary without slots, and not as a replica, until it is back.
 #[tokio::test]
 async fn crashed_primary_is_a_missing_replica_of_its_successor() {
-    let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
+    let cluster = replicated_cluster();
     drop(client(&cluster).await);
     cluster.servers[0].kill();
     let takeover = ["CLUSTER", "FAILOVER", "TAKEOVER"];
