@@ -199,8 +199,8 @@ mod tests {
         }
     }
 
-    /// Rounds wait for a connecting node while the clocks are disputed. Two pairs of clocks stay apart for good, so a
-    /// wait would gain nothing once all four are known.
+    /// Rounds wait for a connecting node while the clocks are disputed. Two pairs of clocks stay apart permanently, so
+    /// a wait would gain nothing once all four are known.
     #[test]
     fn dispute_ends_when_all_clocks_are_known() {
         let mut clocks = NodeClocks::new(4);
