@@ -31,15 +31,16 @@ pub(crate) struct Audit {
     pub(super) refused: BTreeMap<ClientId, Instant>,
     /// The most bytes that were ever in flight to the server on one connection.
     pub(super) most_bytes: usize,
-    /// The same, as a time at that connection's peak rate.
+    /// The same, as a time at that connection's peak rate, less twice its longest silence.
     pub(super) largest_backlog: Duration,
 }
 
 impl Audit {
     /// Records how many bytes are in flight on one connection, which is sent bytes at `rate`.
-    pub(super) fn on_in_flight(&mut self, bytes: usize, rate: &PeakRate) {
+    pub(super) fn on_in_flight(&mut self, bytes: usize, rate: &PeakRate, silence: Duration) {
         self.most_bytes = self.most_bytes.max(bytes);
-        self.largest_backlog = self.largest_backlog.max(rate.time_for(bytes));
+        let backlog = rate.time_for(bytes).saturating_sub(2 * silence);
+        self.largest_backlog = self.largest_backlog.max(backlog);
     }
 
     /// Audits an executed command, which `client` sent in the packet with sequence number `order`.

@@ -137,6 +137,30 @@ impl PeakRate {
     }
 }
 
+/// The longest time for which a server has served nothing of a connection's waiting requests.
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    since: Option<Instant>,
+    longest: Duration,
+}
+
+impl Silence {
+    /// A server cannot see the stalls of a client or of its replies, so a silence counts as at least this.
+    const SHORTEST: Duration = Duration::from_secs(2);
+
+    /// Returns the longest silence so far. `is_first` says that no other request is waiting.
+    pub(super) fn on_sent(&mut self, is_first: bool, now: Instant) -> Duration {
+        let since = self.since.filter(|_| !is_first).unwrap_or(now);
+        (self.since, self.longest) = (Some(since), self.longest.max(now.since(since)));
+        self.longest.max(Self::SHORTEST)
+    }
+
+    pub(super) fn on_served(&mut self, now: Instant) {
+        let since = self.since.replace(now).unwrap_or(now);
+        self.longest = self.longest.max(now.since(since));
+    }
+}
+
 /// The minimum and the maximum one-way latency.
 pub(super) type Latency = (Duration, Duration);
 

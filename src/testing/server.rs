@@ -18,7 +18,7 @@ use super::audit::Audit;
 use super::data::Data;
 use super::journal::Journal;
 use super::name::{Dial, MachineId, Name};
-use super::network::{Direction, Item, Latency, Path, PeakRate, Sender};
+use super::network::{Direction, Item, Latency, Path, PeakRate, Sender, Silence};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
 use super::rng::Rng;
@@ -38,6 +38,7 @@ pub(super) struct Conn {
     handshake: Duration,
     sender: Sender,
     rate: PeakRate,
+    silence: Silence,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
     /// Whether a packet was lost. The connection then delivers nothing more, and neither side is notified.
@@ -139,6 +140,7 @@ impl Server {
             handshake: self.handshake,
             sender: Sender::default(),
             rate: PeakRate::default(),
+            silence: Silence::default(),
             to_server: Direction::default(),
             to_client: Direction::default(),
             silent: self.name.dial == Dial::Dropped,
@@ -213,11 +215,13 @@ impl Server {
         let arrives = now.after(latency);
         if to_server && !conn.server_left {
             self.inbound.insert((item != Item::Open, self.order), id);
-            let size = item.len();
+            let (size, is_first) = (item.len(), conn.to_server.is_empty());
             conn.to_server.push(arrives, self.order, item);
             if self.audit.enabled {
                 conn.rate.add(size, now);
-                self.audit.on_in_flight(conn.to_server.bytes, &conn.rate);
+                let silence = conn.silence.on_sent(is_first, now);
+                self.audit
+                    .on_in_flight(conn.to_server.bytes, &conn.rate, silence);
             }
         } else if !to_server && !conn.client_left {
             conn.to_client.push(arrives, self.order, item);
@@ -313,6 +317,7 @@ impl Server {
         let Some(packet) = conn.to_server.pop() else {
             return 0;
         };
+        conn.silence.on_served(at);
         self.events += 1;
         self.inbound
             .remove(&(packet.item != Item::Open, packet.order));

@@ -314,6 +314,7 @@ impl World {
     }
 
     /// The largest backlog that a connection has ever had, as the time in which it is sent that many bytes at its peak.
+    /// Twice the connection's longest silence is deducted, and at least four seconds.
     #[must_use]
     pub fn largest_backlog(&self) -> Duration {
         let nodes = self.0.cluster.nodes.iter();

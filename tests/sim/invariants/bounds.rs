@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::Seen;
 
 /// A window closes once requests have queued for two seconds beyond the node's distance, and lets the backlog grow no
-/// further (P41). The distance includes a stall, which lasts for up to two of the swarm's TTLs: another two seconds. So
-/// a backlog holds at most what its connection is sent in four seconds, and as much again in the releases that follow.
-const MOST_BACKLOG: Duration = Duration::from_secs(8);
+/// further (P41). The releases that follow may double that. The distance includes a silence, be it a stall or the backlog
+/// of other clients, so the world deducts twice the longest one.
+const MOST_BACKLOG: Duration = Duration::from_secs(4);
 
 /// The limit on tasks. It allows for four workers, one task per hold that waits for the loss, and the tasks that end
 /// transient faults.
