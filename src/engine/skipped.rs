@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::clock::Instant;
 use crate::proto::RequestId;
 
 /// `prune` tolerates this many ended leases in a queue.
@@ -18,8 +19,8 @@ pub(crate) struct SkippedLeases {
 
 #[derive(Clone, Default)]
 struct Queue {
-    /// A lease is named by the request that granted it, and may have ended since.
-    grants: VecDeque<RequestId>,
+    /// Each lease, and when it was queued. It is named by the request that granted it, and may have ended since.
+    grants: VecDeque<(RequestId, Instant)>,
     /// How many of them have not ended.
     waiting: usize,
 }
@@ -32,13 +33,13 @@ impl SkippedLeases {
         }
     }
 
-    pub(super) fn push(&mut self, node: usize, grant: RequestId) {
-        self.nodes[node].grants.push_back(grant);
+    pub(super) fn push(&mut self, node: usize, grant: RequestId, now: Instant) {
+        self.nodes[node].grants.push_back((grant, now));
         self.nodes[node].waiting += 1;
         self.waiting += 1;
     }
 
-    pub(super) fn pop(&mut self, node: usize) -> Option<RequestId> {
+    pub(super) fn pop(&mut self, node: usize) -> Option<(RequestId, Instant)> {
         self.nodes[node].grants.pop_front()
     }
 
@@ -69,7 +70,7 @@ impl SkippedLeases {
     pub(super) fn prune(&mut self, is_held: impl Fn(RequestId) -> bool) {
         for queue in &mut self.nodes {
             if queue.grants.len() > PRUNE_SLACK + 2 * queue.waiting {
-                queue.grants.retain(|grant| is_held(*grant));
+                queue.grants.retain(|(grant, _)| is_held(*grant));
             }
         }
     }

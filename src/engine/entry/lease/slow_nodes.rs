@@ -27,11 +27,11 @@ impl Lease {
     }
 
     /// Queues the lease at `node`, which had no room for its grant or for its latest extension.
-    pub(crate) fn on_skipped(&mut self, node: usize, common: &mut CommonState) {
+    pub(crate) fn on_skipped(&mut self, node: usize, common: &mut CommonState, now: Instant) {
         if self.skipped_nodes().contains(node) {
             return;
         }
-        common.skipped.push(node, self.grant);
+        common.skipped.push(node, self.grant, now);
         let (id, timing) = match &self.extension {
             Some(extension) => (extension.id(), extension.timing()),
             None => (self.grant, self.hold.spec().terms.timing),
@@ -68,8 +68,15 @@ impl Lease {
         }
     }
 
-    /// Sends `node` the request that has waited for it. A grant goes as an extension that restores the key (P7).
-    pub(crate) fn send_skipped(&mut self, node: usize, common: &mut CommonState, now: Instant) {
+    /// Sends `node` the request that waits for it, where the lease was queued at `since`. A grant goes as an extension
+    /// that restores the key (P7).
+    pub(crate) fn send_skipped(
+        &mut self,
+        node: usize,
+        since: Instant,
+        common: &mut CommonState,
+        now: Instant,
+    ) {
         let Some(skipped) = self
             .skipped
             .as_mut()
@@ -84,6 +91,10 @@ impl Lease {
         // A lease that has run out is never extended (P5).
         let now = common.latest(now);
         if now < self.deadline() {
+            // By then the key has expired. To learn that from the node would take two more round trips.
+            if now.since(since) > timing.ttl() / 3 * 2 {
+                self.presence.missed(node, false);
+            }
             let restore = !self.presence.not_restorable(common.quorum).contains(node);
             if id == self.grant {
                 self.presence.may_be_on([node].into_iter().collect());
