@@ -175,7 +175,8 @@ impl Window {
         // After a recent relief the delay is more likely the other clients' queue. A needed node cannot wait to find out.
         let is_recent = |at| now.since(at) < farthest;
         let is_relieved = closed.is_spare && closed.relieved_at.is_some_and(is_recent);
-        let is_small = answers.in_flight as f64 <= 2.0 * SMALLEST;
+        // A needed node gets the extensions beyond its window, so far more requests may be in flight.
+        let is_small = closed.size.min(answers.in_flight as f64) <= 2.0 * SMALLEST;
         let is_squeezed = is_small || closed.is_spare && step <= -MOST_SHRINKAGE;
         match closed.squeeze {
             _ if is_relieved || !is_squeezed || step >= 0.0 => closed.squeeze = None,
@@ -185,9 +186,10 @@ impl Window {
                 if last.abs_diff(round_trip) <= last / 8 && round_trip <= farthest =>
             {
                 // If shrinking has helped until the window could shrink no more, the rest may be a queue too.
-                let may_be_queue = closed.is_spare && is_small && round_trip < closed.longest / 2;
-                let growth = if may_be_queue { 4.0 } else { 1.0 };
-                (self.distance, closed.opens_at) = (round_trip, growth * closed.size);
+                let may_be_queue = is_small && round_trip < closed.longest / 2;
+                let confirmed = 4.0 * closed.size.max(SMALLEST);
+                closed.opens_at = if may_be_queue { confirmed } else { closed.size };
+                self.distance = round_trip;
                 closed.squeeze = None;
             }
             Some(_) => closed.squeeze = Some((now, Some(round_trip))),

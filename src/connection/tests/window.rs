@@ -17,6 +17,8 @@ struct Route {
     /// When each request in flight was sent, and when it is answered.
     in_flight: VecDeque<(Instant, Instant)>,
     is_spare: bool,
+    /// Whether the requests that do not fit are sent too, as the extensions are to a node that a quorum needs.
+    exceeds_window: bool,
     notices: Vec<Notice>,
 }
 
@@ -39,6 +41,7 @@ impl Route {
             busy_until: now,
             in_flight: VecDeque::new(),
             is_spare: true,
+            exceeds_window: false,
             notices: Vec::new(),
         }
     }
@@ -70,7 +73,9 @@ impl Route {
             self.window.set_use(self.is_spare, 0);
             if self.window.is_full(self.in_flight.len()) {
                 seen.skipped += 1;
-                continue;
+                if !self.exceeds_window {
+                    continue;
+                }
             }
             self.busy_until = self.busy_until.max(now).after(self.service_time);
             let earlier = self.in_flight.back().map_or(now, |(_, due)| *due);
@@ -158,11 +163,17 @@ fn slow_node_that_becomes_distant_gets_every_request_again() {
 
 #[test]
 fn needed_node_that_becomes_distant_is_not_throttled_for_long() {
-    let mut route = Route::overloaded();
-    (route.service_time, route.distance) = (Duration::ZERO, 300 * MS);
-    route.is_spare = false;
-    route.run(7_000);
-    assert_eq!(route.run(10_000).skipped, 0);
+    for (millis, exceeds_window) in [(300, false), (300, true), (450, true)] {
+        let mut route = Route::overloaded();
+        (route.service_time, route.distance) = (Duration::ZERO, millis * MS);
+        (route.is_spare, route.exceeds_window) = (false, exceeds_window);
+        route.run(7_000);
+        assert_eq!(
+            route.run(10_000).skipped,
+            0,
+            "{millis} ms, {exceeds_window}"
+        );
+    }
 }
 
 #[test]
