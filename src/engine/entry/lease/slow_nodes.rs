@@ -91,7 +91,7 @@ impl Lease {
         // A lease that has run out is never extended (P5).
         let now = common.latest(now);
         if now < self.deadline() {
-            // By then the key has expired. To learn that from the node would take two more round trips.
+            // By then the key has usually expired. To learn that from the node would take two more round trips.
             if now.since(since) > timing.ttl() / 3 * 2 {
                 self.presence.missed(node, false);
             }
