@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::data::Value;
-use super::network::PeakRate;
+use super::network::{Direction, PeakRate};
 use super::redis::Redis;
 use super::resp::Reply;
 use super::server::ClientId;
@@ -36,10 +36,15 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// Records how many bytes are in flight on one connection, which is sent bytes at `rate`.
-    pub(super) fn on_in_flight(&mut self, bytes: usize, rate: &PeakRate, silence: Duration) {
-        self.most_bytes = self.most_bytes.max(bytes);
-        let backlog = rate.time_for(bytes).saturating_sub(2 * silence);
+    /// Records what is in flight on one connection, which is sent requests at `rate`.
+    pub(super) fn on_in_flight(
+        &mut self,
+        requests: &Direction,
+        rate: &PeakRate,
+        silence: Duration,
+    ) {
+        self.most_bytes = self.most_bytes.max(requests.bytes);
+        let backlog = rate.time_for(requests).saturating_sub(2 * silence);
         self.largest_backlog = self.largest_backlog.max(backlog);
     }
 

@@ -109,12 +109,13 @@ impl Item {
     }
 }
 
-/// The most bytes that a connection was sent within [`PeakRate::SPAN`].
+/// The most bytes, and the most packets, that a connection was sent within [`PeakRate::SPAN`].
 #[derive(Debug, Default)]
 pub(super) struct PeakRate {
     recent: VecDeque<(Instant, usize)>,
     recent_bytes: usize,
     peak: usize,
+    peak_packets: usize,
 }
 
 impl PeakRate {
@@ -130,10 +131,15 @@ impl PeakRate {
         self.recent.push_back((now, bytes));
         self.recent_bytes += bytes;
         self.peak = self.peak.max(self.recent_bytes);
+        self.peak_packets = self.peak_packets.max(self.recent.len());
     }
 
-    pub(super) fn time_for(&self, bytes: usize) -> Duration {
-        Self::SPAN.mul_f64(bytes as f64 / self.peak.max(1) as f64)
+    /// How long it takes to send `requests`. A window counts requests, so those of a closed one may get larger, or share
+    /// fewer packets. A backlog that grows does so in both measures, and the smaller one counts.
+    pub(super) fn time_for(&self, requests: &Direction) -> Duration {
+        let by_bytes = requests.bytes as f64 / self.peak.max(1) as f64;
+        let by_packets = requests.packets.len() as f64 / self.peak_packets.max(1) as f64;
+        Self::SPAN.mul_f64(by_bytes.min(by_packets))
     }
 }
 

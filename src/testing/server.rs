@@ -221,7 +221,7 @@ impl Server {
                 conn.rate.add(size, now);
                 let silence = conn.silence.on_sent(is_first, now);
                 self.audit
-                    .on_in_flight(conn.to_server.bytes, &conn.rate, silence);
+                    .on_in_flight(&conn.to_server, &conn.rate, silence);
             }
         } else if !to_server && !conn.client_left {
             conn.to_client.push(arrives, self.order, item);

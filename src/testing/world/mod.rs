@@ -313,7 +313,7 @@ impl World {
         most.max().unwrap_or(0)
     }
 
-    /// The largest backlog that a connection has ever had, as the time in which it is sent that many bytes at its peak.
+    /// The largest backlog that a connection has ever had, as the time in which it is sent as much at its peak.
     /// Twice the connection's longest silence is deducted, and at least four seconds.
     #[must_use]
     pub fn largest_backlog(&self) -> Duration {
