@@ -83,7 +83,7 @@ fn slow_node_keeps_locks_when_others_fail() {
 #[support::tier(standard, "sweeps the moment of the failure")]
 #[test]
 fn slow_node_keeps_locks_beside_rivals() {
-    let moments = support::pick(&[4, 8, 30][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
+    let moments = support::pick(&[4, 7, 20][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
     for place in [Place::OneOfFive, Place::TwoOfFive, Place::OneOfThree] {
         for rivals in [Rivals::Try, Rivals::Wait] {
             assert_none_lost((place, Fault::Slow(0.7)), rivals, moments);
@@ -100,7 +100,8 @@ fn recovered_node_gets_its_expired_keys_back_in_time() {
     let (fault, demand) = (Fault::Slow(0.25), 290.0);
     fault.apply(&world.server(0), 0, demand);
     run(&world, ms(90_000));
-    fault.end(&world.server(0), 2.0 * demand);
+    // The node then serves 2.5 times the load. With less, or at an unlucky moment, it cannot restore all keys in time.
+    fault.end(&world.server(0), 1.25 * demand);
     (3..5).for_each(|node| world.server(node).kill());
     run(&world, ms(20_000));
     assert_eq!(service.lost.take(), [""; 0]);
