@@ -213,12 +213,15 @@ impl Window {
         Some(self.closed.as_ref()?.lag)
     }
 
-    pub(super) fn set_use(&mut self, is_spare: bool, waiting: usize) {
+    pub(super) fn set_use(&mut self, is_spare: bool, waiting: usize, in_flight: usize) {
         if let Some(closed) = &mut self.closed {
-            (closed.is_spare, closed.waiting) = (is_spare, waiting);
             if is_spare {
                 closed.size = closed.size.max(SMALLEST);
+            } else if closed.is_spare {
+                // Equally slow nodes are needed in turns, and the unused room of each would release a burst of rounds.
+                closed.size = closed.size.min(in_flight.max(1) as f64);
             }
+            (closed.is_spare, closed.waiting) = (is_spare, waiting);
         }
     }
 

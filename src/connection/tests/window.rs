@@ -70,7 +70,7 @@ impl Route {
                 seen.answered += count as u32;
                 seen.longest = seen.longest.max(now.since(sent));
             }
-            self.window.set_use(self.is_spare, 0);
+            self.window.set_use(self.is_spare, 0, self.in_flight.len());
             if self.window.is_full(self.in_flight.len()) {
                 seen.skipped += 1;
                 if !self.exceeds_window {
@@ -204,7 +204,7 @@ fn held_locks_keep_room_for_a_batch() {
     let mut route = Route::overloaded();
     let size = (0..).find(|count| route.window.is_full(*count)).unwrap();
     for (waiting, kept) in [(0, 0), (10, 10), (1_000, 64)] {
-        route.window.set_use(true, waiting);
+        route.window.set_use(true, waiting, 0);
         assert!(route.window.refusal(size - kept - 1).is_none());
         assert!(route.window.refusal(size - kept + 1).is_some());
     }

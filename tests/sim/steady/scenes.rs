@@ -131,6 +131,45 @@ fn needed_node_serves_calls_at_its_capacity() {
     world.end();
 }
 
+/// The quorum needs whichever of the three is fastest at the moment.
+#[test]
+fn equally_slow_nodes_keep_serving_calls() {
+    let world = Place::OneOfFive.world(1);
+    let service = Service::start(&world, Load::FreeNames);
+    for node in 0..3 {
+        Fault::Slow(0.25).apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
+    }
+    run(&world, ms(30_000));
+    service.calls.take();
+    run(&world, ms(30_000));
+    let calls = service.calls.take();
+    // The nodes could serve a quarter of the calls. Bursts of rounds would let fewer than one in fifty succeed.
+    assert!(calls.done > calls.failed / 10, "{calls:?}");
+    world.end();
+}
+
+/// The waiter's refusal is the latest that the client has, but the holder has left since.
+#[test]
+fn round_that_waits_for_a_slow_node_blames_no_earlier_holder() {
+    let (world, service) = beside_a_slow_node();
+    let holder = connected(&world, world.cluster().config());
+    let guard = acquire(&world, &holder);
+    let me = &service.clients[0];
+    let wait_for = |name: String| {
+        let lock = me.1.lock(name).wait(ms(60_000));
+        drop(world.spawn(me.0, async move { lock.acquire().await.map(drop) }));
+    };
+    wait_for(JOB.into());
+    run(&world, ms(3_000));
+    (3..5).for_each(|node| world.server(node).kill());
+    (0..200).for_each(|index| wait_for(format!("backlog:{index}")));
+    drop(guard);
+    run(&world, ms(3_000));
+    let error = acquiring(&world, me, ms(1_000)).unwrap_err();
+    assert!(!error.is_contended(), "{error}");
+    world.end();
+}
+
 /// A quorum needs only one of the two slow nodes, so the other must not get every request.
 #[test]
 fn slower_of_two_needed_nodes_is_limited() {
