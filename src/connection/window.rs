@@ -192,7 +192,8 @@ impl Window {
                 self.distance = round_trip;
                 closed.squeeze = None;
             }
-            Some(_) => closed.squeeze = Some((now, Some(round_trip))),
+            // The window had halved after two thirds of this round trip, so the requests since then show the effect.
+            Some(_) => closed.squeeze = Some((now.before(round_trip / 3), Some(round_trip))),
         }
 
         if queued > target / 2 || was_full {

@@ -116,3 +116,29 @@ fn distant_node_keeps_locks_beside_rivals() {
         assert_none_lost(scene, Rivals::Try, &[20]);
     }
 }
+
+/// The growth closes the window, which must open again before the keys of the skipped leases expire.
+#[support::tier(standard, "sweeps the growth and the moment of the failure")]
+#[test]
+fn node_whose_route_grows_keeps_locks() {
+    for (growth, seconds) in [(500, 14), (500, 16), (1_000, 10), (1_000, 12), (2_000, 11)] {
+        let world = Place::OneOfThree.world(1);
+        let service = Service::start(&world, Load::FreeNames);
+        for tick in 0..100 * seconds {
+            let round_trip = ms(growth * tick / 100).min(ms(2_400));
+            world.server(0).latency(round_trip / 2, round_trip / 2);
+            if (100..155).contains(&tick) {
+                service.hold(format!("young:{tick}"));
+            }
+            run(&world, ms(10));
+        }
+        world.server(2).hang();
+        run(&world, ms(20_000));
+        let lost = service.lost.take();
+        assert!(
+            lost.is_empty(),
+            "{growth} ms a second, {seconds} s: {lost:?}"
+        );
+        world.end();
+    }
+}
