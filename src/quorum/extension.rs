@@ -11,8 +11,8 @@ use crate::clock::Instant;
 pub(crate) enum Renewal {
     /// The key is ours and has the new expiry, or it was absent and has been set again.
     Renewed,
-    /// The key was missing at the previous extension, and is set again, or a delayed request has set it since. This
-    /// counts as a renewal, and also as evidence of a deletion if other keys are missing now.
+    /// The key was missing at the previous extension, and is set again. This counts as a renewal, and also as
+    /// evidence of a deletion if other keys are missing now.
     Restored,
     /// The key is set, but the reply does not count: the node has no vote, and the key has not been ours there
     /// continuously (P10). Another client may hold a grant from before that node lost its data.

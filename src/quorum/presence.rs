@@ -7,9 +7,6 @@
 //! The evidence of a deletion may arrive over several extensions. So a missing key is restored only if a deletion is
 //! ruled out, even when every node that has not replied yet turns out to lack the key too.
 //!
-//! A request that has waited for a slow node may set the key there after a deletion (P41). Until the next successful
-//! extension, such a key is therefore no evidence against one.
-//!
 //! A key that is restored on a node that lost its data counts for an extension only if the key was continuously ours
 //! there until the loss. Otherwise the node may have granted the lock to another client before it restarted. That grant
 //! still counts in the other client's open round, which wins as soon as one of our other keys expires.
@@ -35,8 +32,6 @@ pub(crate) struct Presence {
     acknowledged: NodeSet,
     /// The nodes that acknowledged the key and no longer have it.
     missing: NodeSet,
-    /// The nodes on which a delayed request may have set the key, with no successful extension since.
-    set_late: NodeSet,
     /// The nodes that have not replied to their last request.
     silent: NodeSet,
     /// The nodes that were ever sent a request, and so may have the key.
@@ -70,7 +65,6 @@ impl Presence {
         Presence {
             acknowledged,
             missing: NodeSet::EMPTY,
-            set_late: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             touched: acknowledged,
             inherited: NodeSet::EMPTY,
@@ -93,16 +87,6 @@ impl Presence {
     pub(crate) fn asked(&mut self, node: usize) {
         self.silent.insert(node);
         self.touched.insert(node);
-    }
-
-    /// Records that `node` is asked to set the key, some time after the other nodes got that request.
-    pub(crate) fn asked_to_set_late(&mut self, node: usize) {
-        self.set_late.insert(node);
-    }
-
-    /// Whether the key on `node` may have been set after a deletion.
-    pub(crate) fn is_set_late(&self, node: usize) -> bool {
-        self.set_late.contains(node)
     }
 
     /// Records that these nodes may have the key, too.
@@ -177,7 +161,7 @@ impl Presence {
     /// Records that a quorum has extended the lease until `deadline`. Returns by how much that deadline is cut, given
     /// that the nodes' clocks have `gained` this much in total since their replies.
     pub(crate) fn on_extended(&mut self, deadline: Instant, gained: Duration) -> Duration {
-        (self.lapsed, self.set_late) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        self.lapsed = NodeSet::EMPTY;
         self.shortfall(deadline, gained)
     }
 
@@ -236,8 +220,7 @@ impl Presence {
     /// The nodes on which a missing key must not be restored, because its absence there is evidence of a
     /// deletion.
     pub(crate) fn not_restorable(&self, quorum: Quorum) -> NodeSet {
-        let unanswered = self.silent.and(self.acknowledged);
-        let doubtful = self.missing.or(self.set_late).or(unanswered);
+        let doubtful = self.missing.or(self.silent.and(self.acknowledged));
         if doubtful.len() > quorum.spare() {
             self.acknowledged
         } else {
@@ -291,18 +274,6 @@ mod tests {
         assert!(!presence.is_missing(4), "it never was there");
         presence.found(1);
         assert!(!presence.is_missing(1));
-    }
-
-    #[test]
-    fn key_that_was_set_late_rules_out_no_deletion() {
-        let mut presence = granted(five().all());
-        for node in [0, 1] {
-            presence.asked_to_set_late(node);
-        }
-        presence.missed(2, true);
-        assert_eq!(presence.not_restorable(five()), five().all());
-        presence.on_extended(at(900), Duration::ZERO);
-        assert_eq!(presence.not_restorable(five()), set(&[0, 1, 3, 4]));
     }
 
     #[test]

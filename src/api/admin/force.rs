@@ -67,7 +67,7 @@ impl Client {
     /// **The holder may still be at work.** It learns of the loss
     /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a
     /// node timeout, and until then another client may get the lock. Only a resource that checks [fencing
-    /// tokens](crate::FencingToken) is protected meanwhile. If some nodes were unreachable, the holder may
+    /// tokens](crate::FencingToken) is protected meanwhile. If some nodes were unreachable or far behind, the holder may
     /// restore its keys, even after this has returned `Ok`. To be certain, call this again when all nodes answer. An
     /// exclusive holder in this client learns of the loss at once.
     ///

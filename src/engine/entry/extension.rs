@@ -77,7 +77,6 @@ impl PendingExtension {
                     false if presence.is_inherited(node) => Renewal::Inherited,
                     false => Renewal::Uncounted,
                     true if was_missing && *reply == Reply::Restored => Renewal::Restored,
-                    true if presence.is_set_late(node) => Renewal::Restored,
                     true => Renewal::Renewed,
                 }
             }

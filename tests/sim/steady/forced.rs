@@ -1,93 +1,101 @@
-//! A forced release ends a lock for which a slow node has a key, or has yet to be sent one.
+//! Keys that are deleted beside a slow node, by a forced release or by eviction.
+
+use std::rc::Rc;
+
+use quorumlock::testing::world::{Server, World};
 
 use super::faults::{Fault, Place};
 use super::loads::{Load, Service};
-use crate::common::{connected, ms, run};
+use crate::common::{finish, ms, run};
 
-/// Forces the release of ten locks beside slow nodes, which then recover and are needed. Returns the locks whose release
-/// has succeeded, and whose holder has not learnt of it at its next extension.
-fn survivors(place: Place, (load, capacity): (Load, f64), seconds: u64) -> Vec<String> {
+const PLACES: [Place; 2] = [Place::OneOfThree, Place::TwoOfFive];
+
+/// A service whose slow nodes have served `capacity` words a second for `seconds`. It has just taken five young locks.
+fn behind(place: Place, (load, capacity): (Load, f64), seconds: u64) -> (World, Rc<Service>) {
     let world = place.world(seconds);
     let service = Service::start(&world, load);
-    // A load with a second client has an operator whose own window is closed.
-    let idle = || connected(&world, world.cluster().config());
-    let (process, operator) = service.clients.get(1).cloned().unwrap_or_else(idle);
     for node in place.faulty() {
         Fault::Slow(1.0).apply(&world.server(node), 0, capacity);
     }
     run(&world, ms(1_000 * seconds));
-    let young = (0..5).map(|index| format!("young:{index}"));
-    young.clone().for_each(|name| service.hold(name));
+    names("young").for_each(|name| service.hold(name));
     run(&world, ms(20));
-    let names = young.chain((0..5).map(|index| format!("long:{index}")));
-    let releases = Vec::from_iter(names.map(|name| {
-        let operator = operator.clone();
-        let release = async move { operator.force_release(&name).await.map(|_| name) };
-        world.spawn(process, release)
-    }));
-    run(&world, ms(300));
+    (world, service)
+}
+
+fn names(kind: &str) -> impl Iterator<Item = String> {
+    (0..5).map(move |index| format!("{kind}:{index}"))
+}
+
+fn recover(world: &World, place: Place) {
     for node in place.faulty() {
-        Fault::Slow(1.0).end(&world.server(node), 1_000.0 * capacity);
+        Fault::Slow(1.0).end(&world.server(node), 1e6);
     }
-    run(&world, ms(300));
-    place.others().for_each(|node| world.server(node).kill());
-    run(&world, load.ttl() / 3 + ms(500));
-    let lost = service.lost.take();
-    let freed = releases.iter().map(|release| {
-        let result = world.run_until(release, ms(1_000)).unwrap();
-        result.expect("all nodes have answered")
-    });
-    let is_lost = |name: &str| lost.iter().any(|it| it.starts_with(&format!("{name}: ")));
-    let survivors = freed.filter(|name| !is_lost(name)).collect();
-    world.end();
-    survivors
+    run(world, ms(300));
 }
 
-/// The slow nodes serve `capacity` words a second.
-fn assert_none_survives(load: Load, capacity: f64) {
-    let mut errors = Vec::new();
-    for place in [Place::OneOfThree, Place::TwoOfFive] {
-        for seconds in [20, 21, 22, 40] {
-            let names = survivors(place, (load, capacity), seconds);
-            if !names.is_empty() {
-                errors.push(format!("{place:?}, after {seconds} s: {names:?}"));
-            }
+/// Forces the release of the five locks of this `kind`. The slow nodes then recover, and the others meet `fail`. Asserts
+/// that the holder learns of each release at its next extension.
+fn assert_none_survives(load: (Load, f64), kind: &str, fail: fn(&Server)) {
+    for (place, seconds) in PLACES
+        .into_iter()
+        .flat_map(|it| [(it, 20), (it, 21), (it, 40)])
+    {
+        let (world, service) = behind(place, load, seconds);
+        // A load with a second client has an operator whose own window is closed.
+        let idle = || world.client(world.cluster().config()).unwrap();
+        let (process, operator) = service.clients.get(1).cloned().unwrap_or_else(idle);
+        let releases = Vec::from_iter(names(kind).map(|name| {
+            let operator = operator.clone();
+            world.spawn(process, async move { operator.force_release(name).await })
+        }));
+        run(&world, ms(300));
+        recover(&world, place);
+        place.others().for_each(|node| fail(&world.server(node)));
+        run(&world, load.0.ttl() / 3 + ms(500));
+        let lost = service.lost.take();
+        for (name, release) in names(kind).zip(releases) {
+            drop(finish(&world, &release, ms(1_000)).unwrap());
+            let is_lost = lost.iter().any(|it| it.starts_with(&format!("{name}: ")));
+            assert!(is_lost, "{place:?}, after {seconds} s: {name}");
         }
-    }
-    assert!(errors.is_empty(), "{}", errors.join("\n"));
-}
-
-/// The holder's skipped grants and extensions set the key after the release has deleted the other keys.
-#[support::tier(standard, "holds hundreds of locks")]
-#[test]
-fn skipped_request_does_not_undo_a_forced_release() {
-    assert_none_survives(Load::Held, 72.0);
-}
-
-/// Keys that were set late count as evidence of a deletion, but one evicted key is none.
-#[test]
-fn evicted_key_beside_slow_nodes_costs_no_lock() {
-    for place in [Place::OneOfThree, Place::TwoOfFive] {
-        let world = place.world(1);
-        let service = Service::start(&world, Load::FreeNames);
-        for node in place.faulty() {
-            Fault::Slow(0.5).apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
-        }
-        run(&world, ms(20_000));
-        let names = (0..5).map(|index| format!("young:{index}"));
-        names.clone().for_each(|name| service.hold(name));
-        run(&world, ms(2_000));
-        names.clone().for_each(|name| world.server(2).delete(&name));
-        run(&world, ms(20_000));
-        assert_eq!(service.lost.take(), [""; 0]);
-        let nodes = place.others().end;
-        assert!(names.clone().all(|it| world.cluster().copies(it) == nodes));
         world.end();
     }
 }
 
+/// The slow nodes have the keys, from which the holder would restore its locks.
 #[support::tier(standard, "sweeps the moment of the release")]
 #[test]
 fn forced_release_passes_a_closed_window() {
-    assert_none_survives(Load::AtLeast, 0.7 * Load::FREE_NAMES_DEMAND);
+    let load = (Load::AtLeast, 0.7 * Load::FREE_NAMES_DEMAND);
+    assert_none_survives(load, "long", |server| server.kill());
+}
+
+/// The holder's skipped grants set their keys after the release has deleted the other keys.
+#[support::tier(standard, "holds hundreds of locks")]
+#[test]
+fn late_key_alone_does_not_undo_a_forced_release() {
+    assert_none_survives((Load::Held, 72.0), "young", |_| {});
+}
+
+/// To the holder this looks like a forced release before the late key, but the lock must survive.
+#[support::tier(standard, "sweeps the second fault")]
+#[test]
+fn evicted_key_beside_a_late_key_costs_no_lock() {
+    let kill: fn(&Server) = |server| server.kill();
+    for fail in [kill, |server| server.hang()] {
+        for place in PLACES {
+            let load = (Load::FreeNames, 0.25 * Load::FREE_NAMES_DEMAND);
+            let (world, service) = behind(place, load, 20);
+            recover(&world, place);
+            run(&world, ms(2_000));
+            names("young").for_each(|name| world.server(place.faulty().end).delete(&name));
+            place.others().for_each(|node| fail(&world.server(node)));
+            run(&world, ms(3_000));
+            place.others().for_each(|node| world.server(node).heal());
+            run(&world, ms(20_000));
+            assert_eq!(service.lost.take(), [""; 0], "{place:?}");
+            world.end();
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Faults that stay, under loads that go on. A bad minority must cost no more than the same nodes do when they are down.
 //!
 //! `case` judges each load beside each fault. `reserve` then lets other nodes die, so that the quorum needs the bad ones.
-//! `scenes` looks at single calls, and `forced` at forced releases.
+//! `scenes` looks at single calls, and `forced` at deleted keys.
 
 mod case;
 mod faults;

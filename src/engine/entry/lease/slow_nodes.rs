@@ -96,9 +96,6 @@ impl Lease {
                 self.presence.missed(node, false);
             }
             let restore = !self.presence.not_restorable(common.quorum).contains(node);
-            if restore {
-                self.presence.asked_to_set_late(node);
-            }
             if id == self.grant {
                 self.presence.may_be_on([node].into_iter().collect());
             } else {
