@@ -192,8 +192,11 @@ impl Window {
                 self.distance = round_trip;
                 closed.squeeze = None;
             }
-            // The window had halved after two thirds of this round trip, so the requests since then show the effect.
-            Some(_) => closed.squeeze = Some((now.before(round_trip / 3), Some(round_trip))),
+            // A spare node's window halves within two thirds of a round trip, so the requests since then show the effect.
+            Some(_) if closed.is_spare => {
+                closed.squeeze = Some((now.before(round_trip / 3), Some(round_trip)));
+            }
+            Some(_) => closed.squeeze = Some((now, Some(round_trip))),
         }
 
         if queued > target / 2 || was_full {

@@ -176,6 +176,29 @@ fn needed_node_that_becomes_distant_is_not_throttled_for_long() {
     }
 }
 
+/// Its window is small without having shrunk. If its queue passed for distance, a burst of rounds would follow.
+#[test]
+fn needed_node_is_distant_only_after_two_whole_round_trips() {
+    let Route {
+        mut window, now, ..
+    } = Route::overloaded();
+    window.set_use(false, 0, 8);
+    let mut is_full_after = |millis: u32, count| {
+        let now = now.after(millis * MS);
+        let answers = Answers {
+            count,
+            sent: now.before(400 * MS),
+            in_flight: 20,
+        };
+        window.on_answers(&answers, now);
+        window.is_full(10)
+    };
+    for (millis, count) in [(1, 1), (401, 1), (700, 1), (710, 20), (801, 1)] {
+        assert!(is_full_after(millis, count), "{millis} ms");
+    }
+    assert!(!is_full_after(810, 20));
+}
+
 #[test]
 fn short_node_timeout_closes_no_window_early() {
     let mut route = Route::new(20 * MS);
