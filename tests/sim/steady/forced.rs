@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use quorumlock::Loss;
 use quorumlock::testing::world::{Server, World};
 
 use super::faults::{Fault, Place};
@@ -56,7 +57,7 @@ fn assert_none_survives(load: (Load, f64), kind: &str, fail: fn(&Server)) {
         let lost = service.lost.take();
         for (name, release) in names(kind).zip(releases) {
             drop(finish(&world, &release, ms(1_000)).unwrap());
-            let is_lost = lost.iter().any(|it| it.starts_with(&format!("{name}: ")));
+            let is_lost = lost.contains(&format!("{name}: {}", Loss::Deleted));
             assert!(is_lost, "{place:?}, after {seconds} s: {name}");
         }
         world.end();
@@ -87,6 +88,9 @@ fn evicted_key_beside_a_late_key_costs_no_lock() {
         for place in PLACES {
             let load = (Load::FreeNames, 0.25 * Load::FREE_NAMES_DEMAND);
             let (world, service) = behind(place, load, 20);
+            let copies = || Vec::from_iter(names("young").map(|name| world.cluster().copies(name)));
+            let nodes = place.others().end;
+            assert_eq!(copies(), [nodes - place.faulty().len(); 5]);
             recover(&world, place);
             run(&world, ms(2_000));
             names("young").for_each(|name| world.server(place.faulty().end).delete(&name));
@@ -95,6 +99,7 @@ fn evicted_key_beside_a_late_key_costs_no_lock() {
             place.others().for_each(|node| world.server(node).heal());
             run(&world, ms(20_000));
             assert_eq!(service.lost.take(), [""; 0], "{place:?}");
+            assert_eq!(copies(), [nodes; 5]);
             world.end();
         }
     }

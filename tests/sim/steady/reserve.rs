@@ -83,7 +83,7 @@ fn slow_node_keeps_locks_when_others_fail() {
 #[support::tier(standard, "sweeps the moment of the failure")]
 #[test]
 fn slow_node_keeps_locks_beside_rivals() {
-    let moments = support::pick(&[4, 7, 20][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
+    let moments = support::pick(&[4, 7, 8, 20][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
     for place in [Place::OneOfFive, Place::TwoOfFive, Place::OneOfThree] {
         for rivals in [Rivals::Try, Rivals::Wait] {
             assert_none_lost((place, Fault::Slow(0.7)), rivals, moments);
