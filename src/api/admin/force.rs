@@ -68,8 +68,8 @@ impl Client {
     /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a
     /// node timeout, and until then another client may get the lock. Only a resource that checks [fencing
     /// tokens](crate::FencingToken) is protected meanwhile. If some nodes were unreachable or far behind, the holder may
-    /// restore its keys, even after this has returned `Ok`. To be certain, call this again when all nodes answer. An
-    /// exclusive holder in this client learns of the loss at once.
+    /// restore its keys, even after this has returned `Ok`. To be certain, check with [`Client::status`] that the lock is
+    /// still free after the holder's TTL. An exclusive holder in this client learns of the loss at once.
     ///
     /// # Errors
     /// [`ForceReleaseError::Unconfirmed`] if too few nodes answered to be certain: call it again
