@@ -192,7 +192,8 @@ impl Window {
                 self.distance = round_trip;
                 closed.squeeze = None;
             }
-            // A spare node's window halves within two thirds of a round trip, so the requests since then show the effect.
+            // A spare node's window was small already, or had halved after two thirds of this round trip. So the
+            // requests since then show the effect.
             Some(_) if closed.is_spare => {
                 closed.squeeze = Some((now.before(round_trip / 3), Some(round_trip)));
             }
