@@ -40,6 +40,11 @@ impl<'a> Member<'a> {
         self.flags.split(',').any(|flag| flag == wanted)
     }
 
+    /// Gossip tells a member's role, but not its primary. That is unknown until the member itself has sent a message.
+    fn may_be_replica_of(&self, id: &str) -> bool {
+        self.primary == id || self.has_flag("slave") && self.primary == "-"
+    }
+
     /// Whether this may be a primary that was replaced in a failover. It becomes a replica only when it is back, and
     /// until then the reply does not show whose.
     fn may_be_replaced_primary(&self) -> bool {
@@ -56,8 +61,9 @@ pub(super) fn has_no_replica(reply: &str) -> bool {
     let Some(myself) = members.iter().find(|member| member.has_flag("myself")) else {
         return false;
     };
-    let may_follow =
-        |member: &Member<'_>| member.primary == myself.id || member.may_be_replaced_primary();
+    let may_follow = |member: &Member<'_>| {
+        member.may_be_replica_of(myself.id) || member.may_be_replaced_primary()
+    };
     !members.iter().any(may_follow)
 }
 
@@ -74,6 +80,7 @@ mod tests {
             ("slave,fail c 0 1 2 disconnected", false),
             ("slave a 0 1 2 connected", true),
             ("slave,fail a 0 1 2 disconnected", true),
+            ("slave - 0 1 0 disconnected", true),
             ("master - 0 1 2 disconnected", true),
             ("master,fail - 0 1 2 connected", true),
             ("master,fail? - 0 1 2 connected", true),
