@@ -53,7 +53,9 @@ impl<'a> Member<'a> {
     }
 }
 
-/// Whether the reply proves that the member which gave it has no replica, not even one that is down.
+/// Whether the member that gave the reply knows of no replica of its own, not even one that is down.
+///
+/// It may not know of a replica that failed just after it was added or moved, before the cluster heard of that.
 pub(super) fn has_no_replica(reply: &str) -> bool {
     let Some(members) = reply.lines().map(Member::read).collect::<Option<Vec<_>>>() else {
         return false;
