@@ -7,7 +7,7 @@ use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 use super::encoding::{digits, pattern};
 use super::errors::{acl_pattern, fault};
 use super::identity::Info;
-use super::members::has_no_replica;
+use super::members::never_had_replica;
 use super::pipeline::Pipeline;
 use super::replicas::count_in_sync;
 use super::restricted::{optional_commands, read_clock};
@@ -255,7 +255,7 @@ pub(super) fn answer(
                 server.on_dry_run(name, reply, prefix);
             }
             if let Some(members) = rest.next() {
-                server.on_members(members);
+                server.on_members(info, members);
             }
             AdminReply::Server(Box::new(server))
         }
@@ -389,12 +389,11 @@ impl NodeReport {
         }
     }
 
-    /// Reads the reply to `CLUSTER NODES`. An atomic slot migration and a backup leave a backlog too, so the cluster
-    /// decides whether a replica is missing. If this user may not ask it, the backlog still counts.
-    fn on_members(&mut self, reply: &Value) {
-        if parse::<String>(reply).is_ok_and(|members| has_no_replica(&members)) {
-            // A replica that has just been added may be connected before the cluster has spread the news.
-            self.awaits_replica &= self.replicas != Some(0);
+    /// Reads the reply to `CLUSTER NODES`. An atomic slot migration leaves a backlog too, which is no sign of a replica.
+    /// If this user may not ask the cluster, the backlog still counts.
+    fn on_members(&mut self, info: &Value, members: &Value) {
+        if let (Ok(info), Ok(members)) = (parse::<String>(info), parse::<String>(members)) {
+            self.awaits_replica &= !never_had_replica(&Info(&info), &members);
         }
     }
 

@@ -1,39 +1,36 @@
-//! Reads a cluster member's reply to `CLUSTER NODES`.
+//! Decides whether a cluster member has never had a replica, although it has a replication backlog.
+//!
+//! Two sources must agree, because each can miss one. `CLUSTER NODES` knows only what the other members have announced,
+//! which leaves out a replica that failed just after a move, and an old primary that is not back yet. The counters of `INFO`
+//! start anew with `CONFIG RESETSTAT`.
 
-/// One line of the reply.
+use super::identity::Info;
+
+/// Whether neither the member's `INFO` nor its reply to `CLUSTER NODES` shows a trace of a replica.
+pub(super) fn never_had_replica(info: &Info<'_>, members: &str) -> bool {
+    let has_served_none = ["connected_slaves", "sync_full", "sync_partial_ok"]
+        .iter()
+        .all(|name| info.number(name) == Some(0));
+    // A promotion sets this offset. The old primary is then the missing replica.
+    let was_never_promoted = info.get("second_repl_offset") == Some("-1");
+    has_served_none && was_never_promoted && lists_no_replica(members)
+}
+
+/// One line of the reply to `CLUSTER NODES`.
 struct Member<'a> {
     id: &'a str,
     flags: &'a str,
     /// The id of the member's primary, or `-`.
     primary: &'a str,
-    is_connected: bool,
-    has_slots: bool,
 }
 
 impl<'a> Member<'a> {
     fn read(line: &'a str) -> Option<Self> {
-        let fields: Vec<_> = line.split_whitespace().take(9).collect();
-        let [
-            id,
-            _address,
-            flags,
-            primary,
-            _ping,
-            _pong,
-            _epoch,
-            link,
-            ref slots @ ..,
-        ] = fields[..]
-        else {
+        let fields: Vec<_> = line.split_whitespace().take(4).collect();
+        let [id, _address, flags, primary] = fields[..] else {
             return None;
         };
-        Some(Member {
-            id,
-            flags,
-            primary,
-            is_connected: link == "connected",
-            has_slots: !slots.is_empty(),
-        })
+        Some(Member { id, flags, primary })
     }
 
     fn has_flag(&self, wanted: &str) -> bool {
@@ -44,34 +41,26 @@ impl<'a> Member<'a> {
     fn may_be_replica_of(&self, id: &str) -> bool {
         self.primary == id || self.has_flag("slave") && self.primary == "-"
     }
-
-    /// Whether this may be a primary that was replaced in a failover. It becomes a replica only when it is back, and
-    /// until then the reply does not show whose.
-    fn may_be_replaced_primary(&self) -> bool {
-        let is_away = !self.is_connected || self.has_flag("fail") || self.has_flag("fail?");
-        self.has_flag("master") && !self.has_slots && is_away
-    }
 }
 
 /// Whether the member that gave the reply knows of no replica of its own, not even one that is down.
-///
-/// It may not know of a replica that failed just after it was added or moved, before the cluster heard of that.
-pub(super) fn has_no_replica(reply: &str) -> bool {
+fn lists_no_replica(reply: &str) -> bool {
     let Some(members) = reply.lines().map(Member::read).collect::<Option<Vec<_>>>() else {
         return false;
     };
     let Some(myself) = members.iter().find(|member| member.has_flag("myself")) else {
         return false;
     };
-    let may_follow = |member: &Member<'_>| {
-        member.may_be_replica_of(myself.id) || member.may_be_replaced_primary()
-    };
-    !members.iter().any(may_follow)
+    !(members.iter()).any(|member| member.may_be_replica_of(myself.id))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MYSELF: &str = "a h:1@2 myself,master - 0 0 1 connected 0-99\n";
+    const NO_TRACE: &str =
+        "sync_full:0\r\nsync_partial_ok:0\r\nconnected_slaves:0\r\nsecond_repl_offset:-1\r\n";
 
     #[test]
     fn only_a_member_that_may_follow_counts_as_a_replica() {
@@ -79,18 +68,28 @@ mod tests {
             ("master - 0 1 2 connected 100-16383", false),
             ("master,fail - 0 1 2 disconnected 100-16383", false),
             ("master - 0 1 2 connected", false),
+            ("master,fail - 0 1 2 disconnected", false),
             ("slave,fail c 0 1 2 disconnected", false),
             ("slave a 0 1 2 connected", true),
             ("slave,fail a 0 1 2 disconnected", true),
             ("slave - 0 1 0 disconnected", true),
-            ("master - 0 1 2 disconnected", true),
-            ("master,fail - 0 1 2 connected", true),
-            ("master,fail? - 0 1 2 connected", true),
             ("unreadable", true),
         ] {
-            let reply = format!("a h:1@2 myself,master - 0 0 1 connected 0-99\nb h:3@4 {other}\n");
-            assert_eq!(has_no_replica(&reply), !may_follow, "{other}");
+            let members = format!("{MYSELF}b h:3@4 {other}\n");
+            let has_none = never_had_replica(&Info(NO_TRACE), &members);
+            assert_eq!(has_none, !may_follow, "{other}");
         }
-        assert!(!has_no_replica(""));
+        assert!(!never_had_replica(&Info(NO_TRACE), ""));
+    }
+
+    #[test]
+    fn each_changed_or_missing_field_of_info_counts_as_a_replica() {
+        for line in NO_TRACE.lines() {
+            let (name, _) = line.split_once(':').unwrap();
+            for other in [format!("{name}:1"), String::new()] {
+                let info = NO_TRACE.replace(line, &other);
+                assert!(!never_had_replica(&Info(&info), MYSELF), "{info}");
+            }
+        }
     }
 }

@@ -156,7 +156,7 @@ pub(super) fn unrecovered(nodes: &[NodeReport]) -> Option<Finding> {
                               forgotten after the primary's repl-backlog-ttl"
                 .to_owned();
             if node.cluster == Some(true) {
-                remedy += ", or after CLUSTER FORGET. Without +cluster|nodes, a slot migration can look like this too";
+                remedy += ". Without +cluster|nodes, a slot migration can look like this too";
             }
             Finding::warning(format!("a replica of {primary} is missing or not in sync"), remedy)
         });

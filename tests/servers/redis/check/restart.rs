@@ -37,24 +37,48 @@ fn misses_replica(report: &Report, primary: &Server) -> bool {
     findings.any(|finding| finding.measured.contains(&words))
 }
 
-/// From Redis 8.4 on, the backlog comes from an atomic migration of a slot without locks. On other servers it comes
-/// from a request for a copy of the data, as a backup tool makes it.
+/// Asks for a copy of the data as a replica does, and leaves before the cluster has heard of such a replica.
+fn attach_and_leave(primary: &Server) {
+    let mut replica = TcpStream::connect(("127.0.0.1", primary.port())).unwrap();
+    replica.write_all(b"PSYNC ? -1\r\n").unwrap();
+    let has_backlog = || replication(primary, "repl_backlog_active") == "1";
+    assert!(eventually(WAIT, has_backlog));
+    drop(replica);
+    await_no_replica(primary);
+}
+
+fn await_no_replica(primary: &Server) {
+    let has_noticed = || replication(primary, "connected_slaves") == "0";
+    assert!(eventually(WAIT, has_noticed));
+}
+
+fn reset_statistics(server: &Server) {
+    let reply = server.patient_probe().command(&["CONFIG", "RESETSTAT"]);
+    assert_eq!(reply.error(), None);
+}
+
+async fn assert_misses_replica(client: &Client, primary: &Server) {
+    let report = client.check_restart(Duration::ZERO).await.unwrap();
+    assert_eq!(report.may_restart, Some(false), "{report}");
+    assert!(misses_replica(&report, primary), "{report}");
+}
+
+/// From Redis 8.4 on, the backlog comes from an atomic migration of a slot without locks. Other servers are brought
+/// into the same state by hand.
 #[tokio::test]
 async fn backlog_without_a_replica_is_no_obstacle() {
     let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
     let client = client(&cluster).await;
     let source = &cluster.servers[0];
-    let has_backlog = || replication(source, "repl_backlog_active") == "1";
     let import = ["CLUSTER", "MIGRATION", "IMPORT", "0", "0"];
     let reply = cluster.servers[1].patient_probe().command(&import);
     if reply.error().is_none() {
         assert!(eventually(WAIT, || cluster.owner(0) == Some(1)));
     } else {
-        let mut backup = TcpStream::connect(("127.0.0.1", source.port())).unwrap();
-        backup.write_all(b"PSYNC ? -1\r\n").unwrap();
-        assert!(eventually(WAIT, has_backlog));
+        attach_and_leave(source);
+        reset_statistics(source);
     }
-    assert!(has_backlog());
+    assert_eq!(replication(source, "repl_backlog_active"), "1");
     let report = client.check_restart(WAIT).await.unwrap();
     assert_eq!(report.may_restart, Some(true), "{report}");
 }
@@ -64,24 +88,41 @@ async fn stopped_replica_is_an_obstacle() {
     let cluster = replicated_cluster();
     let client = client(&cluster).await;
     cluster.servers[3].kill();
-    let has_noticed = || replication(&cluster.servers[0], "connected_slaves") == "0";
-    assert!(eventually(WAIT, has_noticed));
-    let report = client.check_restart(Duration::ZERO).await.unwrap();
-    assert_eq!(report.may_restart, Some(false), "{report}");
-    assert!(misses_replica(&report, &cluster.servers[0]), "{report}");
+    await_no_replica(&cluster.servers[0]);
+    assert_misses_replica(&client, &cluster.servers[0]).await;
+    reset_statistics(&cluster.servers[0]);
+    assert_misses_replica(&client, &cluster.servers[0]).await;
+}
+
+/// On Redis 7.0, a primary may learn only after seconds that a replica has moved to it, and never if the replica dies.
+#[tokio::test]
+async fn replica_that_the_cluster_does_not_know_is_an_obstacle() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
+    let client = client(&cluster).await;
+    attach_and_leave(&cluster.servers[0]);
+    assert_misses_replica(&client, &cluster.servers[0]).await;
+}
+
+#[tokio::test]
+async fn crashed_primary_is_a_missing_replica_of_its_successor() {
+    assert_successor_misses_its_primary(|primary| primary.kill()).await;
+}
+
+#[tokio::test]
+async fn hung_primary_is_a_missing_replica_of_its_successor() {
+    assert_successor_misses_its_primary(|primary| primary.pause()).await;
 }
 
 /// The cluster lists the old primary as a primary without slots, and not as a replica, until it is back.
-#[tokio::test]
-async fn crashed_primary_is_a_missing_replica_of_its_successor() {
+async fn assert_successor_misses_its_primary(fail: impl Fn(&Server)) {
     let cluster = replicated_cluster();
     drop(client(&cluster).await);
-    cluster.servers[0].kill();
+    fail(&cluster.servers[0]);
     let takeover = ["CLUSTER", "FAILOVER", "TAKEOVER"];
     let reply = cluster.servers[3].patient_probe().command(&takeover);
     assert_eq!(reply.error(), None);
-    cluster.await_new_owner(ShardedCluster::SLOTS[0], 0);
-    // The crashed server must not be a witness, or that would be the obstacle.
+    assert_eq!(replication(&cluster.servers[3], "role"), "master");
+    // The failed server must not be a witness, or that would be the obstacle.
     let survivor = cluster.servers[3].port();
     let url = format!("redis+cluster://127.0.0.1:{survivor}");
     let client = open(patient([url], 2_000 * MS));
