@@ -7,7 +7,7 @@ use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 use super::encoding::{digits, pattern};
 use super::errors::{acl_pattern, fault};
 use super::identity::Info;
-use super::members::never_had_replica;
+use super::members::is_backlog_of_migration;
 use super::pipeline::Pipeline;
 use super::replicas::count_in_sync;
 use super::restricted::{optional_commands, read_clock};
@@ -393,7 +393,7 @@ impl NodeReport {
     /// If this user may not ask the cluster, the backlog still counts.
     fn on_members(&mut self, info: &Value, members: &Value) {
         if let (Ok(info), Ok(members)) = (parse::<String>(info), parse::<String>(members)) {
-            self.awaits_replica &= !never_had_replica(&Info(&info), &members);
+            self.awaits_replica &= !is_backlog_of_migration(&Info(&info), &members);
         }
     }
 

@@ -1,17 +1,28 @@
-//! Decides whether a cluster member has never had a replica, although it has a replication backlog.
+//! Decides whether a cluster member's replication backlog comes from an atomic slot migration, and not from a replica.
 //!
-//! Two sources must agree, because each can miss one. `CLUSTER NODES` knows only what the other members have announced,
-//! which leaves out a replica that failed just after a move, and an old primary that is not back yet. The counters of `INFO`
-//! start anew with `CONFIG RESETSTAT`.
+//! Two sources must agree, because each can miss a replica. `CLUSTER NODES` knows only what the other members have
+//! announced, which leaves out a replica that failed just after a move, and an old primary that is not back yet. The counters
+//! of `INFO` start anew with `CONFIG RESETSTAT`.
 
 use super::identity::Info;
 
-/// Whether neither the member's `INFO` nor its reply to `CLUSTER NODES` shows a trace of a replica.
-pub(super) fn never_had_replica(info: &Info<'_>, members: &str) -> bool {
+/// Whether the member has atomic migrations, and neither its `INFO` nor its reply to `CLUSTER NODES` shows a replica.
+pub(super) fn is_backlog_of_migration(info: &Info<'_>, members: &str) -> bool {
+    has_atomic_migrations(info) && never_had_replica(info, members)
+}
+
+/// They came with Redis 8.4. Valkey reports 7.2 in this field, and its own migrations leave no backlog.
+fn has_atomic_migrations(info: &Info<'_>) -> bool {
+    let version = info.get("redis_version").unwrap_or_default();
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(8), Some(4))
+}
+
+fn never_had_replica(info: &Info<'_>, members: &str) -> bool {
     let has_served_none = ["connected_slaves", "sync_full", "sync_partial_ok"]
         .iter()
         .all(|name| info.number(name) == Some(0));
-    // A promotion sets this offset. The old primary is then the missing replica.
+    // A promotion sets this offset, and the old primary is then the missing replica. A start from an RDB file sets it too.
     let was_never_promoted = info.get("second_repl_offset") == Some("-1");
     has_served_none && was_never_promoted && lists_no_replica(members)
 }
@@ -80,6 +91,25 @@ mod tests {
             assert_eq!(has_none, !may_follow, "{other}");
         }
         assert!(!never_had_replica(&Info(NO_TRACE), ""));
+    }
+
+    #[test]
+    fn only_a_server_with_atomic_migrations_has_their_backlog() {
+        for (version, has_them) in [
+            ("7.4.1", false),
+            ("8.2.9", false),
+            ("8.4.0", true),
+            ("8.10.0", true),
+            ("10.0.0", true),
+            ("unknown", false),
+        ] {
+            let info = format!("redis_version:{version}\r\n{NO_TRACE}");
+            assert_eq!(
+                is_backlog_of_migration(&Info(&info), MYSELF),
+                has_them,
+                "{version}"
+            );
+        }
     }
 
     #[test]

@@ -63,24 +63,29 @@ async fn assert_misses_replica(client: &Client, primary: &Server) {
     assert!(misses_replica(&report, primary), "{report}");
 }
 
-/// From Redis 8.4 on, the backlog comes from an atomic migration of a slot without locks. Other servers are brought
-/// into the same state by hand.
+/// From Redis 8.4 on, the backlog comes from an atomic migration of a slot without locks. On other servers only a replica
+/// can have left it, even if no other trace remains.
 #[tokio::test]
-async fn backlog_without_a_replica_is_no_obstacle() {
+async fn backlog_is_an_obstacle_unless_a_migration_explains_it() {
     let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
     let client = client(&cluster).await;
     let source = &cluster.servers[0];
     let import = ["CLUSTER", "MIGRATION", "IMPORT", "0", "0"];
     let reply = cluster.servers[1].patient_probe().command(&import);
-    if reply.error().is_none() {
+    let has_migrated = reply.error().is_none();
+    if has_migrated {
         assert!(eventually(WAIT, || cluster.owner(0) == Some(1)));
     } else {
         attach_and_leave(source);
         reset_statistics(source);
     }
     assert_eq!(replication(source, "repl_backlog_active"), "1");
-    let report = client.check_restart(WAIT).await.unwrap();
-    assert_eq!(report.may_restart, Some(true), "{report}");
+    if has_migrated {
+        let report = client.check_restart(WAIT).await.unwrap();
+        assert_eq!(report.may_restart, Some(true), "{report}");
+    } else {
+        assert_misses_replica(&client, source).await;
+    }
 }
 
 #[tokio::test]
