@@ -5,8 +5,10 @@
 //!
 //! A round trip is the node's *distance* plus the time in its queue, and holding requests back shortens only the latter.
 //! So the window judges the queueing delay alone, and a distant node gets every request. It is normally open, and has no
-//! size. It closes late, because the keys of a node that is a second behind still complete extensions and keep rivals
-//! out. Each answer then adjusts the size towards a small standing queue. The queue is not emptied: the node would be the
+//! size. It closes only when the node is too late to keep a lock alive. Until then its keys complete extensions and keep
+//! rivals out, and a route that grows longer looks just like a queue.
+//!
+//! Each answer then adjusts the size towards a small standing queue. The queue is not emptied: the node would be the
 //! fastest and the slowest one in turn, and the scheduler would take the distant nodes for a queue.
 
 use std::mem;
@@ -22,8 +24,11 @@ const LEAST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The queueing delay that a closed window aims at, in node timeouts.
 const TARGET_TIMEOUTS: u32 = 2;
 
-/// The window closes at this queueing delay, and opens once it has seen no queue for as long.
+/// The window closes only beyond this queueing delay, and opens once it has seen no queue for as long.
 const CLOSING_TIMEOUTS: u32 = 4;
+
+/// The longest round trip for which a long TTL keeps the window open. This is half of the default TTL.
+const USEFUL_TIMEOUTS: u32 = 10;
 
 /// The longest constant round trip that passes for distance. Other clients' queues look the same, and without a limit
 /// the clients of one node would raise each other's estimates for ever.
@@ -46,6 +51,8 @@ const CAUGHT_UP_AFTER: Duration = Duration::from_secs(60);
 /// How many requests a node may have in flight.
 pub(super) struct Window {
     node_timeout: Duration,
+    /// The longest TTL of the keys that the node has been sent.
+    longest_ttl: Duration,
     /// The part of a round trip that is not spent behind this client's earlier requests.
     distance: Duration,
     answered_at: Instant,
@@ -96,6 +103,7 @@ impl Window {
     pub(super) fn new(node_timeout: Duration) -> Self {
         Window {
             node_timeout,
+            longest_ttl: Duration::ZERO,
             distance: Duration::ZERO,
             answered_at: Instant::from_nanos(0),
             closed: None,
@@ -105,6 +113,18 @@ impl Window {
 
     fn timeouts(&self, count: u32) -> Duration {
         self.node_timeout.max(LEAST_TIMEOUT).saturating_mul(count)
+    }
+
+    /// Records that the node is asked to keep a key for `ttl`.
+    pub(super) fn on_key_sent(&mut self, ttl: Duration) {
+        self.longest_ttl = self.longest_ttl.max(ttl);
+    }
+
+    /// Whether a node that takes this long is worth every request. A lease needs two round trips within its TTL. But a
+    /// node that has yet to catch up would only fall as far behind as it did before.
+    fn is_useful(&self, round_trip: Duration) -> bool {
+        let longest = self.timeouts(USEFUL_TIMEOUTS).min(self.longest_ttl / 2);
+        self.behind_at.is_none() && round_trip <= longest
     }
 
     /// Closes, resizes or opens the window. Returns what the log should say about that.
@@ -123,7 +143,7 @@ impl Window {
             self.resize(answers, queued, now);
             return None;
         }
-        if queued <= self.timeouts(CLOSING_TIMEOUTS) {
+        if queued <= self.timeouts(CLOSING_TIMEOUTS) || self.is_useful(round_trip) {
             let has_caught_up = |at: &mut Instant| now.since(*at) >= CAUGHT_UP_AFTER;
             return self
                 .behind_at

@@ -179,6 +179,14 @@ impl Op {
         }
     }
 
+    /// The requested TTL, if the operation is a grant or an extension.
+    pub(crate) fn key_ttl_millis(&self) -> Option<u64> {
+        match self {
+            Op::Extend { ttl_millis, .. } => Some(*ttl_millis),
+            other => other.grant_ttl_millis(),
+        }
+    }
+
     /// The requested TTL, if the operation is a grant.
     pub(crate) fn grant_ttl_millis(&self) -> Option<u64> {
         match self {

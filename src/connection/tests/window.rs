@@ -154,6 +154,45 @@ fn route_that_grows_gradually_is_found_to_be_distance() {
 }
 
 #[test]
+fn route_that_grows_to_half_of_the_ttl_gets_every_request() {
+    for growth in [1, 10, 40] {
+        let mut route = Route::new(TIMEOUT);
+        route.window.on_key_sent(10_000 * MS);
+        while route.distance < 4_950 * MS {
+            route.distance += growth * MS;
+            assert_eq!(route.run(20).skipped, 0);
+        }
+        assert_eq!(route.run(60_000).skipped, 0);
+        assert_eq!(route.notices, []);
+    }
+}
+
+#[test]
+fn window_closes_at_half_of_the_longest_ttl_within_its_limits() {
+    for (ttl, millis) in [(2_000, 2_000), (6_000, 3_000), (3_600_000, 5_000)] {
+        let mut route = Route::new(TIMEOUT);
+        route.window.on_key_sent(ttl * MS);
+        route.window.on_key_sent(100 * MS);
+        // The round trip grows by half a millisecond in each millisecond.
+        route.service_time = 2 * MS;
+        assert_eq!(route.run(2 * millis - 100).skipped, 0, "{ttl} ms");
+        assert!(route.run(200).skipped > 0, "{ttl} ms");
+    }
+}
+
+#[test]
+fn window_closes_early_until_the_node_has_caught_up() {
+    for (pause, closes_early) in [(20_000, true), (80_000, false)] {
+        let mut route = Route::overloaded();
+        route.window.on_key_sent(10_000 * MS);
+        route.service_time = Duration::ZERO;
+        route.run(pause);
+        route.service_time = 2 * MS;
+        assert_eq!(route.run(5_000).skipped > 0, closes_early, "{pause} ms");
+    }
+}
+
+#[test]
 fn slow_node_that_becomes_distant_gets_every_request_again() {
     let mut route = Route::overloaded();
     (route.service_time, route.distance) = (Duration::ZERO, 2_400 * MS);

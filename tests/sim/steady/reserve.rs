@@ -18,9 +18,16 @@ enum Rivals {
     Wait,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Onset {
+    First,
+    /// The node has had the fault before, and was healthy for only a few seconds.
+    Relapse,
+}
+
 /// Lets `fault` last for `seconds`, then fails the other nodes, and returns the locks that are lost within two TTLs.
 fn losses(
-    (place, fault): (Place, Fault),
+    (place, fault, onset): (Place, Fault, Onset),
     rivals: Rivals,
     seconds: u64,
     fail: fn(&Server),
@@ -28,9 +35,20 @@ fn losses(
     let world = place.world(seconds);
     let service = Service::start(&world, Load::FreeNames);
     let others = [(); 2].map(|()| connected(&world, world.cluster().config()));
-    for node in place.faulty() {
-        fault.apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
+    let begin = || {
+        for node in place.faulty() {
+            fault.apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
+        }
+    };
+    if onset == Onset::Relapse {
+        begin();
+        run(&world, ms(20_000));
+        for node in place.faulty() {
+            fault.end(&world.server(node), 1e6);
+        }
+        run(&world, ms(5_000));
     }
+    begin();
     run(
         &world,
         ms(1_000 * seconds) - ms(400) * (YOUNG_LOCKS + 1) as u32,
@@ -60,7 +78,7 @@ fn losses(
     lost
 }
 
-fn assert_none_lost(scene: (Place, Fault), rivals: Rivals, moments: &[u64]) {
+fn assert_none_lost(scene: (Place, Fault, Onset), rivals: Rivals, moments: &[u64]) {
     let kill: fn(&Server) = |server| server.kill();
     for (how, fail) in [("die", kill), ("hang", |server| server.hang())] {
         for &seconds in moments {
@@ -75,19 +93,42 @@ fn assert_none_lost(scene: (Place, Fault), rivals: Rivals, moments: &[u64]) {
 
 #[test]
 fn slow_node_keeps_locks_when_others_fail() {
-    let scene = (Place::OneOfFive, Fault::Slow(0.5));
+    let scene = (Place::OneOfFive, Fault::Slow(0.5), Onset::First);
     assert_none_lost(scene, Rivals::None, &[40]);
 }
 
-/// The moments cover the time before the window closes, the first backlog, and the steady state.
+/// After a relapse, the moments cover the time before the window closes, the first backlog, and the steady state. The
+/// first onset is judged only in the steady state. Before that the node cannot be told from one whose route grows, so it
+/// gets every request, and may be too late to keep a lock.
 #[support::tier(standard, "sweeps the moment of the failure")]
 #[test]
 fn slow_node_keeps_locks_beside_rivals() {
     let moments = support::pick(&[4, 7, 8, 20][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
+    let steady = support::pick(&[30][..], &[30, 35, 45]);
     for place in [Place::OneOfFive, Place::TwoOfFive, Place::OneOfThree] {
         for rivals in [Rivals::Try, Rivals::Wait] {
-            assert_none_lost((place, Fault::Slow(0.7)), rivals, moments);
+            assert_none_lost((place, Fault::Slow(0.7), Onset::Relapse), rivals, moments);
+            assert_none_lost((place, Fault::Slow(0.7), Onset::First), rivals, steady);
         }
+    }
+}
+
+/// The first backlog keeps the leases waiting for most of a TTL, but renews their keys meanwhile. Restoring extensions
+/// cost several times as much, so the keys would then expire in earnest.
+#[support::tier(standard, "holds hundreds of locks")]
+#[test]
+fn keys_that_a_backlog_renews_are_not_restored() {
+    for share in [0.4, 0.6] {
+        let world = Place::OneOfFive.world(1);
+        let _service = Service::start(&world, Load::Held);
+        Fault::Slow(share).apply(&world.server(0), 0, 290.0);
+        for _ in 0..6 {
+            run(&world, ms(10_000));
+            let has_key = |index: &usize| world.cluster().copies(format!("long:{index}")) == 5;
+            let keys = (0..Load::Held.held()).filter(has_key).count();
+            assert_eq!(keys, Load::Held.held(), "{share}, {:?}", world.elapsed());
+        }
+        world.end();
     }
 }
 
@@ -112,12 +153,36 @@ fn recovered_node_gets_its_expired_keys_back_in_time() {
 #[test]
 fn distant_node_keeps_locks_beside_rivals() {
     for millis in [400, 1_200, 2_400] {
-        let scene = (Place::OneOfThree, Fault::Distant(millis));
+        let scene = (Place::OneOfThree, Fault::Distant(millis), Onset::First);
         assert_none_lost(scene, Rivals::Try, &[20]);
     }
 }
 
-/// The growth closes the window, which must open again before the keys of the skipped leases expire.
+/// While it grows, a route looks like a queue. But up to half of the TTL the node can keep locks, so no key may wait.
+#[support::tier(standard, "sweeps the growth and the distance")]
+#[test]
+fn node_whose_route_grows_gets_every_key_at_once() {
+    for (growth, longest) in [(200, 4_900), (500, 3_000), (1_000, 4_000), (2_000, 4_900)] {
+        let world = Place::OneOfThree.world(1);
+        let service = Service::start(&world, Load::FreeNames);
+        // A key needs half a round trip, which is at most this many steps.
+        let under_way = longest / 2 / 100 + 1;
+        for step in 0..350 {
+            let round_trip = ms((growth * step / 10).min(longest));
+            world.server(0).latency(round_trip / 2, round_trip / 2);
+            if step % 5 == 0 {
+                service.hold(format!("young:{step}"));
+            }
+            run(&world, ms(100));
+            for taken in (0..step.saturating_sub(under_way)).step_by(5) {
+                let copies = world.cluster().copies(format!("young:{taken}"));
+                assert_eq!(copies, 3, "{growth} ms a second, lock {taken}, step {step}");
+            }
+        }
+        world.end();
+    }
+}
+
 #[support::tier(standard, "sweeps the growth and the moment of the failure")]
 #[test]
 fn node_whose_route_grows_keeps_locks() {

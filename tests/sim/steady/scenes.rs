@@ -10,12 +10,13 @@ use super::faults::{Fault, Place};
 use super::loads::{Load, Service};
 use crate::common::{JOB, acquire, acquiring, connected, finish, ms, run};
 
-/// A service on five nodes. The first has served half of its load for so long that its window is closed.
+/// A service on five nodes. The first has served half of its load for so long that its window is closed, and the
+/// backlog from before that is gone.
 fn beside_a_slow_node() -> (World, Rc<Service>) {
     let world = Place::OneOfFive.world(1);
     let service = Service::start(&world, Load::FreeNames);
     Fault::Slow(0.5).apply(&world.server(0), 0, Load::FREE_NAMES_DEMAND);
-    run(&world, ms(20_000));
+    run(&world, ms(30_000));
     (world, service)
 }
 

@@ -3,6 +3,8 @@
 //! A request that a node's window has no room for is not lost, but sent when the lease has its turn there. It keeps its
 //! id, so its reply counts as that of any delayed request. A newer extension takes the place of the one that waits.
 
+use smallvec::{SmallVec, smallvec};
+
 use super::Lease;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
@@ -17,6 +19,8 @@ pub(super) struct Skipped {
     nodes: NodeSet,
     id: RequestId,
     timing: Timing,
+    /// When each node last renewed the key meanwhile, for an earlier request in its backlog.
+    renewed_at: SmallVec<[Option<Instant>; 5]>,
 }
 
 impl Lease {
@@ -36,8 +40,14 @@ impl Lease {
             Some(extension) => (extension.id(), extension.timing()),
             None => (self.grant, self.hold.spec().terms.timing),
         };
-        let nodes = NodeSet::EMPTY;
-        let new = || Box::new(Skipped { nodes, id, timing });
+        let new = || {
+            Box::new(Skipped {
+                nodes: NodeSet::EMPTY,
+                id,
+                timing,
+                renewed_at: smallvec![None; common.quorum.nodes()],
+            })
+        };
         self.skipped.get_or_insert_with(new).nodes.insert(node);
     }
 
@@ -87,12 +97,15 @@ impl Lease {
         skipped.nodes.remove(node);
         common.skipped.on_left(node);
         let (id, timing) = (skipped.id, skipped.timing);
+        // The last quarter of the TTL is for the requests that are ahead of this one at the node.
+        let is_recent = |at| now.since(at) < timing.ttl() / 4 * 3;
+        let is_renewed = skipped.renewed_at[node].is_some_and(is_recent);
         self.skipped.take_if(|skipped| skipped.nodes.is_empty());
         // A lease that has run out is never extended (P5).
         let now = common.latest(now);
         if now < self.deadline() {
             // By then the key has usually expired. To learn that from the node would take two more round trips.
-            if now.since(since) > timing.ttl() / 3 * 2 {
+            if now.since(since) > timing.ttl() / 3 * 2 && !is_renewed {
                 self.presence.missed(node, false);
             }
             let restore = !self.presence.not_restorable(common.quorum).contains(node);
@@ -144,7 +157,12 @@ impl Lease {
         self.retired
             .retain(|(_, unanswered)| !unanswered.is_empty());
         match reply {
-            Reply::Renewed | Reply::Restored => self.presence.found_late(node, now),
+            Reply::Renewed | Reply::Restored => {
+                self.presence.found_late(node, now);
+                if let Some(skipped) = &mut self.skipped {
+                    skipped.renewed_at[node] = Some(now);
+                }
+            }
             Reply::Absent => {
                 let has_vote = common.nodes.voters(now).contains(node);
                 self.presence.missed(node, has_vote);
