@@ -298,6 +298,9 @@ impl Hub {
         let admission = if needed.is_empty() || !self.quorum().reached_by(healthy) {
             Admission::Unlimited
         } else if needed.iter().any(|index| self.nodes[index].is_full()) {
+            for node in &mut self.nodes {
+                node.on_rounds_delayed(now);
+            }
             Admission::NoRound
         } else {
             Admission::OneRound

@@ -68,7 +68,7 @@ struct Closed {
     is_spare: bool,
     /// How many held locks wait for room.
     waiting: usize,
-    /// When the window was last full, or a request had to queue for over half of the target.
+    /// When the window was last full, rounds were delayed, or a request had to queue for over half of the target.
     busy_at: Instant,
     /// When the queue was last no longer than the target.
     relieved_at: Option<Instant>,
@@ -247,6 +247,13 @@ impl Window {
                 closed.size = closed.size.min(in_flight.max(1) as f64);
             }
             (closed.is_spare, closed.waiting) = (is_spare, waiting);
+        }
+    }
+
+    /// Rounds wait for a slow node. This one's short queue then says nothing about the load that it could serve.
+    pub(super) fn on_rounds_delayed(&mut self, now: Instant) {
+        if let Some(closed) = &mut self.closed {
+            closed.busy_at = now;
         }
     }
 

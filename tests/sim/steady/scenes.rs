@@ -149,6 +149,25 @@ fn equally_slow_nodes_keep_serving_calls() {
     world.end();
 }
 
+/// A slow node has little to do while rounds wait for another. If its window opened for that, it would get them all at once.
+#[test]
+fn equally_slow_nodes_get_no_burst_of_rounds() {
+    let world = Place::OneOfFive.world(1);
+    let _service = Service::start(&world, Load::FreeNames);
+    for node in 0..3 {
+        Fault::Slow(0.35).apply(&world.server(node), 0, Load::FREE_NAMES_DEMAND);
+    }
+    run(&world, ms(40_000));
+    for _ in 0..400 {
+        run(&world, ms(100));
+        for node in 0..3 {
+            let lag = world.server(node).lag();
+            assert!(lag < ms(2_000), "node {node}: {lag:?}");
+        }
+    }
+    world.end();
+}
+
 /// The waiter's refusal is the latest that the client has, but the holder has left since.
 #[test]
 fn round_that_waits_for_a_slow_node_blames_no_earlier_holder() {
