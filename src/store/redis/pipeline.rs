@@ -95,6 +95,9 @@ const MAX_ADMIN_REPLY: usize = 16 << 20;
 /// The capacity that the output buffer keeps when it is empty.
 const KEPT_CAPACITY: usize = 64 << 10;
 
+/// The capacity that the queue of commands in flight keeps after a backlog.
+const KEPT_IN_FLIGHT: usize = 1024;
+
 /// How many requests fit into the 16 KiB that Redis reads at once.
 const READ_AT_ONCE: usize = 8;
 
@@ -309,6 +312,10 @@ impl Pipeline {
             if self.values.len() == oldest.replies
                 && let Some(call) = self.in_flight.pop_front()
             {
+                let capacity = self.in_flight.capacity();
+                if capacity > KEPT_IN_FLIGHT && self.in_flight.len() < capacity / 4 {
+                    self.in_flight.shrink_to(capacity / 2);
+                }
                 let values = mem::take(&mut self.values);
                 self.round_trip = Some(now.since(call.sent));
                 if let Some(generation) = call.digest
