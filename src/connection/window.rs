@@ -5,8 +5,8 @@
 //!
 //! A round trip is the node's *distance* plus the time in its queue, and holding requests back shortens only the latter.
 //! So the window judges the queueing delay alone, and a distant node gets every request. It is normally open, and has no
-//! size. It closes only when the node is too late to keep a lock alive. Until then its keys complete extensions and keep
-//! rivals out, and a route that grows longer looks just like a queue.
+//! size. It closes late, because the keys of a node that is a few seconds behind still complete extensions and keep
+//! rivals out, and because a route that grows longer looks just like a queue.
 //!
 //! Each answer then adjusts the size towards a small standing queue. The queue is not emptied: the node would be the
 //! fastest and the slowest one in turn, and the scheduler would take the distant nodes for a queue.
@@ -27,7 +27,8 @@ const TARGET_TIMEOUTS: u32 = 2;
 /// The window closes only beyond this queueing delay, and opens once it has seen no queue for as long.
 const CLOSING_TIMEOUTS: u32 = 4;
 
-/// The longest round trip for which a long TTL keeps the window open. This is half of the default TTL.
+/// The longest round trip for which a long TTL keeps the window open, so that the first backlog stays bounded. This is
+/// half of the default TTL.
 const USEFUL_TIMEOUTS: u32 = 10;
 
 /// The longest constant round trip that passes for distance. Other clients' queues look the same, and without a limit

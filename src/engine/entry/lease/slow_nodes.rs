@@ -3,8 +3,6 @@
 //! A request that a node's window has no room for is not lost, but sent when the lease has its turn there. It keeps its
 //! id, so its reply counts as that of any delayed request. A newer extension takes the place of the one that waits.
 
-use smallvec::{SmallVec, smallvec};
-
 use super::Lease;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
@@ -19,8 +17,9 @@ pub(super) struct Skipped {
     nodes: NodeSet,
     id: RequestId,
     timing: Timing,
-    /// When each node last renewed the key meanwhile, for an earlier request in its backlog.
-    renewed_at: SmallVec<[Option<Instant>; 5]>,
+    /// Those of `nodes` that have renewed the key meanwhile, for an earlier request in their backlog, and the latest time.
+    renewed: NodeSet,
+    renewed_at: Instant,
 }
 
 impl Lease {
@@ -45,7 +44,8 @@ impl Lease {
                 nodes: NodeSet::EMPTY,
                 id,
                 timing,
-                renewed_at: smallvec![None; common.quorum.nodes()],
+                renewed: NodeSet::EMPTY,
+                renewed_at: now,
             })
         };
         self.skipped.get_or_insert_with(new).nodes.insert(node);
@@ -98,8 +98,9 @@ impl Lease {
         common.skipped.on_left(node);
         let (id, timing) = (skipped.id, skipped.timing);
         // The last quarter of the TTL is for the requests that are ahead of this one at the node.
-        let is_recent = |at| now.since(at) < timing.ttl() / 4 * 3;
-        let is_renewed = skipped.renewed_at[node].is_some_and(is_recent);
+        let is_recent = now.since(skipped.renewed_at) < timing.ttl() / 4 * 3;
+        let is_renewed = is_recent && skipped.renewed.contains(node);
+        skipped.renewed.remove(node);
         self.skipped.take_if(|skipped| skipped.nodes.is_empty());
         // A lease that has run out is never extended (P5).
         let now = common.latest(now);
@@ -159,8 +160,9 @@ impl Lease {
         match reply {
             Reply::Renewed | Reply::Restored => {
                 self.presence.found_late(node, now);
-                if let Some(skipped) = &mut self.skipped {
-                    skipped.renewed_at[node] = Some(now);
+                if let Some(skipped) = self.skipped.as_mut().filter(|it| it.nodes.contains(node)) {
+                    skipped.renewed.insert(node);
+                    skipped.renewed_at = now;
                 }
             }
             Reply::Absent => {
