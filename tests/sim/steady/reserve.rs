@@ -149,6 +149,32 @@ fn recovered_node_gets_its_expired_keys_back_in_time() {
     world.end();
 }
 
+/// The window is small until the delay has turned out to be distance, so the leases wait for longer than a TTL allows.
+/// A key that the node renewed recently can still expire before the next request has travelled there.
+#[support::tier(standard, "sweeps the moment of the failure")]
+#[test]
+fn overloaded_node_that_turns_distant_keeps_locks() {
+    for &seconds in support::pick(&[12, 15, 18][..], &[11, 12, 13, 14, 15, 16, 17, 18, 19]) {
+        let world = Place::OneOfThree.world(seconds);
+        let service = Service::start(&world, Load::FreeNames);
+        for index in 0..55 {
+            service.hold(format!("more:{index}"));
+            run(&world, ms(50));
+        }
+        let fault = Fault::Slow(0.8);
+        fault.apply(&world.server(0), 0, Load::FREE_NAMES_DEMAND + 20.0);
+        run(&world, ms(60_000));
+        fault.end(&world.server(0), 1e6);
+        Fault::Distant(3_000).apply(&world.server(0), 0, 0.0);
+        run(&world, ms(1_000 * seconds));
+        world.server(2).kill();
+        run(&world, ms(15_000));
+        let lost = service.lost.take();
+        assert!(lost.is_empty(), "{seconds} s: {lost:?}");
+        world.end();
+    }
+}
+
 #[support::tier(standard, "sweeps the distance")]
 #[test]
 fn distant_node_keeps_locks_beside_rivals() {

@@ -3,6 +3,8 @@
 //! A request that a node's window has no room for is not lost, but sent when the lease has its turn there. It keeps its
 //! id, so its reply counts as that of any delayed request. A newer extension takes the place of the one that waits.
 
+use std::time::Duration;
+
 use super::Lease;
 use crate::clock::Instant;
 use crate::engine::common::CommonState;
@@ -17,9 +19,18 @@ pub(super) struct Skipped {
     nodes: NodeSet,
     id: RequestId,
     timing: Timing,
-    /// Those of `nodes` that have renewed the key meanwhile, for an earlier request in their backlog, and the latest time.
+    /// Those of `nodes` that have renewed the key meanwhile, for an earlier request in their backlog.
     renewed: NodeSet,
-    renewed_at: Instant,
+    /// A request that is sent until then still finds the key that was renewed last.
+    renewed_until: Instant,
+}
+
+/// The round trip to allow for the next request to a node whose latest one took `latency`. A key is that much older when
+/// the request arrives than it seems when the request is sent.
+fn next_round_trip(latency: Duration, ttl: Duration) -> Duration {
+    // A longer time is that of a backlog, which the window shortens. As a distance it would keep no lease anyway.
+    let lasting = Some(latency).filter(|&it| it <= ttl / 2);
+    lasting.unwrap_or_default().max(ttl / 4)
 }
 
 impl Lease {
@@ -45,7 +56,7 @@ impl Lease {
                 id,
                 timing,
                 renewed: NodeSet::EMPTY,
-                renewed_at: now,
+                renewed_until: now,
             })
         };
         self.skipped.get_or_insert_with(new).nodes.insert(node);
@@ -97,16 +108,18 @@ impl Lease {
         skipped.nodes.remove(node);
         common.skipped.on_left(node);
         let (id, timing) = (skipped.id, skipped.timing);
-        // The last quarter of the TTL is for the requests that are ahead of this one at the node.
-        let is_recent = now.since(skipped.renewed_at) < timing.ttl() / 4 * 3;
-        let is_renewed = is_recent && skipped.renewed.contains(node);
+        let present_until = match skipped.renewed.contains(node) {
+            true => skipped.renewed_until,
+            // The previous request was sent about one extension interval before the lease was queued.
+            false => since.after(timing.ttl() / 3 * 2),
+        };
         skipped.renewed.remove(node);
         self.skipped.take_if(|skipped| skipped.nodes.is_empty());
         // A lease that has run out is never extended (P5).
         let now = common.latest(now);
         if now < self.deadline() {
             // By then the key has usually expired. To learn that from the node would take two more round trips.
-            if now.since(since) > timing.ttl() / 3 * 2 && !is_renewed {
+            if now > present_until {
                 self.presence.missed(node, false);
             }
             let restore = !self.presence.not_restorable(common.quorum).contains(node);
@@ -162,7 +175,8 @@ impl Lease {
                 self.presence.found_late(node, now);
                 if let Some(skipped) = self.skipped.as_mut().filter(|it| it.nodes.contains(node)) {
                     skipped.renewed.insert(node);
-                    skipped.renewed_at = now;
+                    let (ttl, latency) = (skipped.timing.ttl(), common.nodes.latency(node));
+                    skipped.renewed_until = now.after(ttl - next_round_trip(latency, ttl));
                 }
             }
             Reply::Absent => {
