@@ -290,6 +290,29 @@ fn behind() -> Bench {
 }
 
 #[test]
+fn ttl_of_an_extension_counts_like_that_of_a_grant() {
+    for (ttl, tenths) in [(1_500, 22), (8_000, 41)] {
+        let mut bench = Bench::ready();
+        let mut op = extend();
+        if let Op::Extend { ttl_millis, .. } = &mut op {
+            *ttl_millis = ttl;
+        }
+        bench.ask(0, op);
+        let answers = Answers {
+            count: 1,
+            sent: bench.now,
+            in_flight: 1,
+        };
+        // The first answer gives a distance of 100 ms, and each further one has queued for 100 ms more.
+        let closes = |&tenths: &u32| {
+            let now = answers.sent.after(100 * tenths * MS);
+            bench.node.window.on_answers(&answers, now).is_some()
+        };
+        assert_eq!((1..60).find(closes), Some(tenths), "{ttl} ms");
+    }
+}
+
+#[test]
 fn full_window_skips_all_but_releases_and_the_founding_record() {
     let mut bench = behind();
     (0..20).for_each(|id| bench.ask(id, grant()));
