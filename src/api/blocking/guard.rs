@@ -6,7 +6,7 @@ use super::wait::{wait, wait_for};
 use crate::api::guard;
 use crate::api::guard::Held;
 use crate::api::ticket::LeaseTicket;
-use crate::error::{DetachError, ExtendError, Loss, ReleaseError};
+use crate::error::{DetachError, ExtendError, Loss, ReleaseError, RunError};
 use crate::quorum::FencingToken;
 
 /// A held lock: [`quorumlock::Guard`](crate::Guard) with calls that block.
@@ -170,8 +170,8 @@ impl Guard {
         wait_for(self.guard.lost(), limit)
     }
 
-    /// Returns a read-only view of this hold, which can be cloned and passed to other threads. The view does not keep
-    /// the lock held.
+    /// Returns a read-only view of this hold, which can be cloned and passed to other threads. The view does not delay
+    /// the guard's release.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -293,6 +293,31 @@ impl Guard {
     /// ```
     pub fn release(self) -> Result<(), ReleaseError> {
         wait(self.guard.release())
+    }
+
+    /// Runs `work` under the lock on this thread, releases the lock, and returns what `work` returned. This is the part
+    /// of [`Lock::run`](super::Lock::run) that follows the acquisition.
+    ///
+    /// `work` is not interrupted when the lock is lost, so it must check [`Held::is_held`] before each step that
+    /// matters.
+    ///
+    /// # Errors
+    /// As for [the async call](crate::Guard::run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// let guard = quorumlock::blocking::Client::in_memory(3).lock("report").acquire().unwrap();
+    /// let pages = guard.run(|held| (1..=12).take_while(|_page| held.is_held()).count());
+    /// assert_eq!(pages.unwrap(), 12);
+    /// # }
+    /// ```
+    pub fn run<T, F>(self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> T,
+    {
+        wait(self.guard.run(async |held| work(held)))
     }
 
     /// The same guard with async calls.

@@ -25,6 +25,32 @@ pub fn guard_is_extended_beyond_its_ttl(fixture: &Fixture) {
     });
 }
 
+/// The `Held` stands for a thread that the work has started.
+pub fn cancelled_run_keeps_the_lock_for_its_held(fixture: &Fixture) {
+    let (here, there) = (fixture.steady_client(), fixture.steady_client());
+    block_on(async {
+        let (give, given) = tokio::sync::oneshot::channel();
+        let run = here.lock("job").run(async |held| {
+            give.send(held).unwrap();
+            std::future::pending::<()>().await
+        });
+        let held = tokio::select! {
+            outcome = run => panic!("{outcome:?}"),
+            held = given => held.unwrap(),
+        };
+        assert_eq!(held.loss(), Some(Loss::Released));
+        let rival = there.lock("job");
+        let refusal = rival.clone().wait(TTL / 2).acquire().await.unwrap_err();
+        assert!(refusal.is_contended(), "{refusal}");
+        assert_eq!(rival.try_run(async |_| ()).await.unwrap(), None);
+        drop(held);
+        // The wait is shorter than the rest of the lease.
+        let guard = rival.wait(Duration::from_secs(4)).acquire().await.unwrap();
+        let ran = guard.run(async |held| held.is_held()).await;
+        assert!(ran.expect("in time"));
+    });
+}
+
 pub fn ttl_of_an_hour_is_granted(fixture: &Fixture) {
     const HOUR: Duration = Duration::from_secs(3600);
     let (here, there) = (fixture.steady_client(), fixture.steady_client());

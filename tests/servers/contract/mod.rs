@@ -76,6 +76,7 @@ suite! {
         attaching_a_lock_with_a_forged_fencing_token_is_refused
         forced_release_is_noticed_by_the_holder
         close_releases_all_locks
+        cancelled_run_keeps_the_lock_for_its_held
         status_and_list_show_the_holders
         lock_left_to_expire_stays_held_for_the_given_time
         end_of_a_minimum_wakes_the_waiter;
