@@ -109,7 +109,7 @@ impl Lock {
         wait(self.lock.run(async |held| work(held)))
     }
 
-    /// As [`Lock::run`], but tries only once, and returns `None` without starting `work` if the lock is contended.
+    /// As [`Lock::run`], but does not wait for a holder: it returns `None` without starting `work` if there is one.
     ///
     /// If the work returns a `Result`, end the call with `?.transpose()?`. A single `?` drops the work's error.
     ///
