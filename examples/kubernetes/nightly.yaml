@@ -207,8 +207,9 @@ spec:
                 - "0 3 * * *"
                 - --time-zone
                 - Europe/Berlin
-                # A pod in another cluster takes over if the run fails within this time.
-                - --wait
+                # A run that hangs is stopped within this time. A pod in another cluster then takes over, as it does
+                # after any failure.
+                - --max-hold
                 - 2h
                 - nightly
                 - --

@@ -199,9 +199,9 @@ fn flag_that_spells_a_setting_is_told_its_variable_and_key() {
         assert_told(&format!("status --{flag} 1 job"), row.name());
     }
     for (line, key) in [
-        ("run --max-hold 1h job true", "max_hold"),
-        ("run job --max_hold=1h true", "max_hold"),
-        ("--max-hold 1h run job true", "max_hold"),
+        ("run --max-ttl 1h job true", "max_ttl"),
+        ("run job --max_ttl=1h true", "max_ttl"),
+        ("--max-ttl 1h run job true", "max_ttl"),
         ("run --retry.delay 1s job true", "retry.delay"),
         ("run --no-fencing job true", "fencing"),
         ("check --nodes redis://a", "nodes"),

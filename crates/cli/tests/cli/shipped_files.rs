@@ -92,6 +92,8 @@ fn example_command_lines_work() {
     assert_eq!(all.len(), 5);
     all.push(kubernetes_run());
     for (number, mut words) in all.into_iter().enumerate() {
+        let has = |flag: &str| words.iter().any(|word| word == flag);
+        assert!(has("--max-hold") != has("--signal-main"), "{words:?}");
         // Several examples name their job "nightly", and each must run.
         *words.last_mut().expect("a name") += &number.to_string();
         let mut args = vec!["run"];
