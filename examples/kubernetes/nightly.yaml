@@ -10,7 +10,7 @@
 # The nodes accept two passwords, and clients use the first. Begin with the same value for both:
 #
 #     secret=$(openssl rand -hex 32)
-#     kubectl create secret generic lock --from-literal=password="$secret" --from-literal=spare="$secret"
+#     printf '%s\n' "password=$secret" "spare=$secret" | kubectl create secret generic lock --from-env-file=/dev/stdin
 #
 # To change the password, update the Secret in three steps. In one step, new pods could not log in to the old nodes.
 #
@@ -38,8 +38,8 @@ spec:
   serviceName: lock
   replicas: 5
   podManagementPolicy: Parallel
-  # A new pod has a new address, and the cluster's DNS may serve the old one for 30 s. Kubernetes 1.33 also replaces
-  # one pod at a time, but ignores this setting, which matters with restart_guard = "trust-aof".
+  # A new pod has a new address, and the cluster's DNS may serve the old one for 30 s. With restart_guard = "trust-aof",
+  # check that your cluster's updates obey this pause, since some versions of Kubernetes ignore it for parallel pods.
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -68,24 +68,20 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
+          # The server reads its settings from standard input, because anyone on the machine can see its arguments.
+          # Hashes need no quoting, whatever characters the passwords have.
           args:
-            - valkey-server
-            - --user
-            - default
-            - "on"
-            - ">$(PASSWORD)"
-            - ">$(SPARE)"
-            - allkeys
-            - allchannels
-            - allcommands
-            - --appendonly
-            - "yes"
-            - --save
-            - ""
-            - --maxmemory
-            - 64mb
-            - --maxmemory-policy
-            - noeviction
+            - sh
+            - -c
+            - |
+              digest() { printf %s "$1" | sha256sum | cut -c 1-64; }
+              exec valkey-server - <<EOF
+              user default on #$(digest "$PASSWORD") #$(digest "$SPARE") allkeys allchannels allcommands
+              appendonly yes
+              save ""
+              maxmemory 64mb
+              maxmemory-policy noeviction
+              EOF
           env:
             - name: PASSWORD
               valueFrom:
@@ -97,7 +93,7 @@ spec:
             - containerPort: 6379
           readinessProbe:
             exec:
-              command: [sh, -c, 'valkey-cli --no-auth-warning -a "$PASSWORD" ping | grep -q PONG']
+              command: [sh, -c, 'REDISCLI_AUTH="$PASSWORD" valkey-cli ping | grep -q PONG']
           resources:
             requests: {cpu: 50m, memory: 96Mi}
             limits: {memory: 192Mi}

@@ -220,25 +220,58 @@ fn kubernetes_pods_are_restricted_and_have_resources() {
     }
 }
 
+/// Runs a command of the node's container, with stand-ins for Valkey's programs. Returns the arguments and the input that
+/// they get.
+fn run_in_node(words: &Yaml<'_>, password: &str, spare: &str) -> (String, String) {
+    let dir = tempfile::tempdir().expect("a directory");
+    for name in ["valkey-server", "valkey-cli"] {
+        let path = dir.path().join(name);
+        let script = "#!/bin/sh\necho \"$@\" > arguments; cat > input; echo PONG";
+        // A child writes the file. If this process did, another test's fork could keep it open, and so unable to run.
+        let install = ["-c", "echo \"$1\" > \"$0\" && chmod +x \"$0\""];
+        let mut shell = program("sh", dir.path(), &install);
+        assert!(shell.arg(path).arg(script).status().unwrap().success());
+    }
+    let words = words.as_vec().expect("a list").iter();
+    let words = Vec::from_iter(words.map(|word| word.as_str().expect("text")));
+    // Kubernetes would put the value of such a reference into the arguments.
+    assert!(!words.concat().contains("$(PASSWORD)"), "{words:?}");
+    let mut command = program(words[0], dir.path(), &words[1..]);
+    let path = std::env::var("PATH").expect("a search path");
+    command.env("PATH", format!("{}:{path}", dir.path().display()));
+    command.env("PASSWORD", password).env("SPARE", spare);
+    let done = Running::start(command).finish();
+    assert_eq!(done.code(), 0, "{done:?}");
+    let read = |name| fs::read_to_string(dir.path().join(name)).expect(name);
+    (read("arguments"), read("input"))
+}
+
+#[test]
+fn kubernetes_passwords_stay_out_of_the_process_list() {
+    let text = example("kubernetes/nightly.yaml");
+    assert!(!text.contains("--from-literal"));
+    let [pod, _] = kubernetes_pods(&text);
+    let node = &pod["containers"][0];
+    for words in [&node["readinessProbe"]["exec"]["command"], &node["args"]] {
+        let (arguments, _) = run_in_node(words, "first-secret", "spare-secret");
+        assert!(!arguments.contains("secret"), "{arguments}");
+    }
+}
+
 /// During each step in the example's header, pods with the previous Secret run beside pods with the next one.
 #[test]
 fn kubernetes_password_change_locks_no_pod_out() {
     let text = example("kubernetes/nightly.yaml");
     let [pod, _] = kubernetes_pods(&text);
-    let arguments = pod["containers"][0]["args"].as_vec().expect("a list");
     let steps = text.lines().filter_map(|line| {
         let (password, rest) = line.split_once(". password=")?.1.split_once(" spare=")?;
         Some((password, rest.split(' ').next()?))
     });
     let start = |(password, spare)| {
-        let words = arguments[1..]
-            .iter()
-            .map(|word| word.as_str().expect("text"));
-        let words = words.map(|word| {
-            word.replace("$(PASSWORD)", password)
-                .replace("$(SPARE)", spare)
-        });
-        (Server::builder().args(words).start(), password)
+        let (_, settings) = run_in_node(&pod["containers"][0]["args"], password, spare);
+        let user = settings.lines().find(|line| line.starts_with("user "));
+        let user = format!("--{}", user.expect("a user"));
+        (Server::builder().args(user.split(' ')).start(), password)
     };
     let stages: Vec<_> = [("OLD", "OLD")]
         .into_iter()
