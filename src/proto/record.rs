@@ -38,11 +38,17 @@ pub(crate) fn lock_of_ticket(key: &[u8]) -> Option<&[u8]> {
     key.strip_suffix(TICKET)
 }
 
-/// Whether `key` is the key of a leader record. A subscription to such a key belongs to a watcher: it is notified of
-/// every write, and does not count as a waiter for the lock.
+/// Whether `key` is the key of a leader record.
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
 pub(crate) fn is_leader_key(key: &[u8]) -> bool {
     key.ends_with(LEADER)
+}
+
+/// Whether `key` is the key of a leader record or of a done mark. A subscription to such a key is notified of every
+/// write, and does not count as a waiter for the lock.
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+pub(crate) fn is_followed_record(key: &[u8]) -> bool {
+    is_leader_key(key) || key.ends_with(DONE)
 }
 
 /// A value that is only ever replaced by one with the same or a larger version.

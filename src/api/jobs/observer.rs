@@ -7,16 +7,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::done_mark::record_of;
+use super::subscription::Subscription;
 use crate::api::admin::{LockState, verdict};
 use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Announcement;
 use crate::api::lock::Resource;
-use crate::engine::{Command, Handle, Signal};
+use crate::engine::Handle;
 use crate::error::AcquireError;
 use crate::proto::record::leader_key;
 use crate::proto::{AdminOp, Fault, FaultKind, KeyState, NodeState};
@@ -53,7 +53,7 @@ pub(super) struct Observer {
     pub(super) nodes: Broadcaster,
     lock: Arc<[u8]>,
     interest: Interest,
-    signal: Arc<Signal>,
+    subscription: Subscription,
     /// The interval between fallback reads, in case a notification is lost. Waiting acquisitions use the same interval
     /// (P12).
     recheck: Duration,
@@ -62,24 +62,22 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) fn start(resource: &Resource, engine: &Handle, interest: Interest) -> Self {
         let nodes = Broadcaster::new(&resource.core, engine.downgrade());
-        let signal = Signal::new(match interest {
+        let key = match interest {
             Interest::Release => Arc::clone(&resource.key),
             Interest::Leader => leader_key(&resource.key).into(),
-        });
-        nodes.handle.send(Command::Watch(Arc::clone(&signal)));
+        };
         Observer {
+            subscription: Subscription::start(&nodes, key),
             nodes,
             lock: Arc::clone(&resource.key),
             interest,
-            signal,
             recheck: (resource.core.settings().time_scale() / 3).max(Duration::from_secs(2)),
         }
     }
 
     /// Reads from all nodes, and returns as soon as the replies so far are conclusive.
     pub(super) async fn read(&self) -> Observation {
-        // Discard any pending notification, because the read below will see the change that it announced.
-        let _ = tokio::task::unconstrained(self.signal.raised()).now_or_never();
+        self.subscription.clear();
         let count = self.nodes.names.len();
         let mut pending: FuturesUnordered<_> =
             (0..count).map(|node| self.read_node(node)).collect();
@@ -129,28 +127,23 @@ impl Observer {
         state: &LockState,
         limit: Duration,
     ) -> Result<(), AcquireError> {
-        // A change is written to a quorum, and two quorums overlap. So with subscriptions on a quorum, at least one
-        // node notifies this observer of each change.
-        let is_notified = self.signal.subscriptions() >= self.nodes.quorum().needed();
         let pause = match state {
             LockState::Split | LockState::Unknown => POLL_INTERVAL,
-            _ if !is_notified => POLL_INTERVAL,
+            _ if !self.subscription.is_reliable() => POLL_INTERVAL,
             _ => self.recheck,
         };
         // Most stores send no notification when a key expires, so also wake up just after the expected expiry.
         let expiry = state.left().unwrap_or(Duration::MAX);
         let pause = pause.min(expiry.saturating_add(MIN_EXPIRY_WAIT)).min(limit);
-        match select(pin!(self.nodes.sleep(pause)), pin!(self.signal.raised())).await {
+        match select(
+            pin!(self.nodes.sleep(pause)),
+            pin!(self.subscription.notified()),
+        )
+        .await
+        {
             Either::Left((slept, _)) => slept,
             Either::Right(_) => Ok(()),
         }
-    }
-}
-
-impl Drop for Observer {
-    fn drop(&mut self) {
-        let signal = Arc::clone(&self.signal);
-        self.nodes.handle.send(Command::Unwatch(signal));
     }
 }
 

@@ -14,7 +14,7 @@ use super::messages::{
     Event, WatchCancelRequest, WatchChange, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use super::txn::range;
-use crate::proto::record::is_leader_key;
+use crate::proto::record::is_followed_record;
 use crate::proto::{Fault, FaultKind};
 use crate::store::queue::watched::Queues;
 use crate::store::{Notifier, locked};
@@ -125,7 +125,7 @@ impl WatchStream {
                     queues.on_deleted(key);
                 }
                 let subscription = (Purpose::Subscription, key.to_vec());
-                if (is_deleted || is_leader_key(key))
+                if (is_deleted || is_followed_record(key))
                     && locked(&self.state).ids.contains_key(&subscription)
                 {
                     notifier.released(subscription.1);
@@ -141,7 +141,7 @@ impl State {
         let id = self.next_id;
         self.next_id += 1;
         self.ids.insert((purpose, key.to_vec()), id);
-        let filter = (!is_leader_key(key)).then_some(WatchCreateRequest::NO_PUT);
+        let filter = (!is_followed_record(key)).then_some(WatchCreateRequest::NO_PUT);
         self.send(WatchChange::Create(WatchCreateRequest {
             key: key.to_vec(),
             filters: Vec::from_iter(filter),

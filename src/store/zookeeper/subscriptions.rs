@@ -11,7 +11,7 @@ use super::locks::Locks;
 use super::messages::{CreateMode, Multi, opcode};
 use super::session::{Session, SessionEvent};
 use crate::proto::Reply;
-use crate::proto::record::is_leader_key;
+use crate::proto::record::is_followed_record;
 use crate::store::Notifier;
 use crate::store::queue::watched::Queues;
 use crate::store::token::register;
@@ -60,7 +60,7 @@ impl Waiters {
                 if kind == NODE_DELETED {
                     queues.on_deleted(&id);
                 }
-                if !is_entry && (kind == NODE_DELETED || is_leader_key(&id)) {
+                if !is_entry && (kind == NODE_DELETED || is_followed_record(&id)) {
                     notifier.released(id);
                 }
             }
@@ -95,7 +95,7 @@ impl Waiters {
     pub(super) async fn subscribe(&self, key: &[u8]) -> Result<Reply, Error> {
         let (session, root) = (&self.locks.pool.first, &self.locks.root);
         let watched = self.watch(Purpose::Subscription, key);
-        if !is_leader_key(key) {
+        if !is_followed_record(key) {
             let flag =
                 Multi::new().create(&self.waiter_flag(key), "", CreateMode::Ephemeral, &root.acl);
             session.make_room(&flag).await?;
@@ -107,7 +107,7 @@ impl Waiters {
 
     pub(super) async fn unsubscribe(&self, key: &[u8]) -> Result<Reply, Error> {
         self.unwatch(Purpose::Subscription, key);
-        if !is_leader_key(key) {
+        if !is_followed_record(key) {
             let _ = self.locks.pool.first.delete(&self.waiter_flag(key)).await;
         }
         Ok(Reply::Done)

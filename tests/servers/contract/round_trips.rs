@@ -1,5 +1,8 @@
-//! Requests about many locks share their round trips, so a distant store answers them within `node_timeout`.
+//! Requests about many locks share their round trips, so a distant store answers them within `node_timeout`. So do the
+//! hosts that skip a job.
 
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
@@ -61,6 +64,40 @@ fn assert_shared_trips(url: &str, port: u16) {
     });
 }
 
+/// Hosts wait behind a run that fails, and then behind the one host that takes over. After that run, the test allows a
+/// round trip for each host. In single file, each would take three or more.
+fn assert_hosts_skip_together(url: &str, port: u16) {
+    const HOSTS: u32 = 30;
+    let proxy = Proxy::in_front_of(port);
+    let url = url.replace("HOST", &format!("127.0.0.1:{}", proxy.port()));
+    let hosts = Vec::from_iter((0..HOSTS).map(|_| open(patient([url.clone()], TTL))));
+    let (runs, ended) = (AtomicUsize::new(0), OnceLock::new());
+    let work = async |_held| {
+        // The other hosts need this time to line up.
+        tokio::time::sleep(10 * TRIP).await;
+        if runs.fetch_add(1, SeqCst) == 0 {
+            return Err("the first runner fails");
+        }
+        proxy.delay(TRIP / 2);
+        ended.set(Instant::now()).map_err(|_| "it has run twice")
+    };
+    let outcomes = block_on(async {
+        for host in &hosts {
+            drop(take(host, "warm").await);
+        }
+        let hour = Duration::from_secs(3600);
+        let calls = hosts.iter().map(|host| host.lock("report").wait(2 * TTL));
+        try_join_all(calls.map(|lock| lock.once_per(hour).run(work))).await
+    });
+    let took = ended.get().expect("a host has taken over").elapsed();
+    eprintln!("the last host left after {took:?}");
+    let mut outcomes = outcomes.expect("no host gives up");
+    outcomes.retain(|outcome| *outcome != Ok(None));
+    outcomes.sort();
+    assert_eq!(outcomes, [Ok(Some(())), Err("the first runner fails")]);
+    assert!(took < TRIP * HOSTS, "{took:?}");
+}
+
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 fn port_of(host: &str) -> u16 {
     host.parse::<std::net::SocketAddr>()
@@ -94,4 +131,32 @@ fn full_semaphore_takes_few_trips_on_etcd() {
 fn full_semaphore_takes_few_trips_on_zookeeper() {
     let server = support::Zookeeper::start(1);
     assert_shared_trips("zookeeper://HOST", port_of(&server.hosts()[0]));
+}
+
+#[test]
+fn waiting_hosts_skip_together_on_redis() {
+    let server = support::Server::start();
+    assert_hosts_skip_together("redis://HOST", server.port());
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn waiting_hosts_skip_together_on_postgres() {
+    let server = support::Postgres::on_tcp();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    assert_hosts_skip_together("postgres://postgres@HOST/postgres", server.port());
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn waiting_hosts_skip_together_on_etcd() {
+    let server = super::fixture::etcd(1, &[]);
+    assert_hosts_skip_together("etcd://HOST", port_of(&server.hosts()[0]));
+}
+
+#[cfg(feature = "zookeeper")]
+#[test]
+fn waiting_hosts_skip_together_on_zookeeper() {
+    let server = support::Zookeeper::start(1);
+    assert_hosts_skip_together("zookeeper://HOST", port_of(&server.hosts()[0]));
 }
