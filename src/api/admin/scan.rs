@@ -21,7 +21,7 @@ pub(super) const LISTING: Limits = Limits {
     time: Duration::from_secs(10),
 };
 
-/// `check` must stay quick on a server with many keys, so it reads only a sample.
+/// `check` and `status` must stay quick on a server with many keys, so they read only a sample.
 pub(super) const SAMPLE: Limits = Limits {
     names: 1_000,
     time: Duration::from_millis(500),

@@ -158,15 +158,15 @@ fn status_reports_unreadable_permits_as_unknown() {
 
 /// Clients pick their permits at random, so any of the 1,000 may be the only one that is held.
 #[test]
-fn high_permits_are_found_without_scan() {
+fn high_permits_are_found_without_a_search() {
     let site = Site::start(1);
     let run = |args: &[&str]| site.spawn_patient(args).finish();
     let mut probe = site.cluster[0].probe();
     for resource in ["up/57", "up/999", "up/1000"] {
         site.occupy(resource, LIMIT * 2);
     }
-    // Permits are read by name only if the search fails, and then only once. Each read has one `PTTL`.
-    for (rule, most_reads) in [("+scan", 20), ("-scan", 1_020)] {
+    // Permits are read one by one only if they cannot be counted, and then only once. Each read has one `PTTL`.
+    for (rule, most_reads) in [("+exists", 20), ("-exists", 1_020)] {
         probe.command(&["ACL", "SETUSER", "default", rule]);
         let done = run(&["status", "up"]);
         assert!(
@@ -182,4 +182,6 @@ fn high_permits_are_found_without_scan() {
         let reads = probe.commandstats("pttl") - before;
         assert!(reads <= most_reads, "{rule}: {reads}");
     }
+    // A search would visit the keys of every application on the server.
+    assert_eq!(probe.commandstats("scan"), 0);
 }

@@ -1,4 +1,4 @@
-//! The cases of `run` that depend on the store, on each store.
+//! The cases of `run` and `status` that depend on the store, on each store.
 
 use std::fs;
 use std::time::Duration;
@@ -23,8 +23,11 @@ impl Store {
     /// Starts `quorumlock run` with the words of `flags`, the last of which is the name. `wait` is configured.
     fn run(&self, wait: &str, flags: &str, script: &str) -> Running {
         let words = ["run"].into_iter().chain(flags.split(' '));
-        let words = Vec::from_iter(words.chain(["sh", "-c", script]));
-        let mut command = command(self.dir.path(), &words);
+        self.start(wait, &Vec::from_iter(words.chain(["sh", "-c", script])))
+    }
+
+    fn start(&self, wait: &str, words: &[&str]) -> Running {
+        let mut command = command(self.dir.path(), words);
         command.env("QUORUMLOCK_NODES", &self.url);
         command.env("QUORUMLOCK_NODE_TIMEOUT", "2s");
         command.env("QUORUMLOCK_WAIT", wait);
@@ -95,7 +98,18 @@ fn max_hold_ends_a_hung_job(store: &Store) {
     assert_eq!((next.code(), &*next.out), (0, "ran\n"), "{next:?}");
 }
 
+fn status_finds_a_semaphores_permits(store: &Store) {
+    let names = "--also up/10 --also up/2 --also up/02 --also up/1000 up/999";
+    let status = format!("{} status up", env!("CARGO_BIN_EXE_quorumlock"));
+    let done = store.run("30s", names, &status).finish();
+    assert!(done.out.contains(": 3 permits held"), "{done:?}");
+    let places = ["up/2", "up/10", "up/999"].map(|name| done.out.find(name));
+    assert!(places[0].is_some() && places.is_sorted(), "{done:?}");
+    assert_eq!(store.start("30s", &["status", "up"]).finish().code(), 1);
+}
+
 fn assert_all(store: &Store) {
+    status_finds_a_semaphores_permits(store);
     std::thread::scope(|scope| {
         scope.spawn(|| max_hold_ends_a_hung_job(store));
         scheduled_calls_succeed_only_if_their_tick_runs(store);
@@ -113,6 +127,27 @@ fn jobs_on_postgres() {
     let server = Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
     assert_all(&Store::at(server.url("postgres")));
+}
+
+#[test]
+fn status_on_postgres_reads_only_its_own_rows() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "INSERT INTO quorumlock_lease (id, name, owner, until, token)
+         SELECT sha256(n::text::bytea), n::text::bytea, '', 'epoch', 0 FROM generate_series(1, 100000) AS n;
+         ANALYZE quorumlock_lease",
+    );
+    let store = Store::at(server.url("postgres"));
+    assert_eq!(store.start("30s", &["status", "free"]).finish().code(), 1);
+    let counter = |name: &str| {
+        let sql =
+            format!("SELECT {name} FROM pg_stat_user_tables WHERE relname = 'quorumlock_lease'");
+        server.psql(&sql).trim().parse::<u64>().expect("a number")
+    };
+    // A session reports its counters when it ends.
+    assert!(eventually(LIMIT, || counter("idx_scan") > 0));
+    assert_eq!(counter("seq_tup_read"), 0);
 }
 
 fn etcd(members: usize) -> Etcd {
