@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::proto::escaped;
+
 /// Where the value of a setting came from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -27,8 +29,8 @@ impl fmt::Display for Origin {
         match self {
             Origin::Default => f.write_str("default"),
             Origin::Code => f.write_str("set in code"),
-            Origin::File(place) => f.write_str(place),
-            Origin::Env(variable) => write!(f, "environment variable {variable}"),
+            Origin::File(place) => f.write_str(&escaped(place)),
+            Origin::Env(variable) => write!(f, "environment variable {}", escaped(variable)),
             Origin::Flag(flag) => write!(f, "argument {flag}"),
             Origin::Deserialized => f.write_str("application settings"),
         }
@@ -152,9 +154,9 @@ impl fmt::Debug for ConfigError {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (setting, value, origin) = (self.setting(), self.value(), self.origin());
-        f.write_str(setting)?;
+        f.write_str(&escaped(setting))?;
         if let Some(value) = value {
-            write!(f, " = {value}")?;
+            write!(f, " = {}", escaped(value))?;
         }
         let known = match origin {
             Origin::Default => value.is_none(),
@@ -167,10 +169,10 @@ impl fmt::Display for ConfigError {
         if !setting.is_empty() || !known {
             f.write_str(": ")?;
         }
-        f.write_str(self.problem())?;
+        f.write_str(&escaped(self.problem()))?;
         match self.remedy() {
             "" => Ok(()),
-            remedy => write!(f, "; {remedy}"),
+            remedy => write!(f, "; {}", escaped(remedy)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `config`: the effective settings, and the source of each.
 
-use quorumlock::Origin;
+use quorumlock::{Origin, escaped};
 use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
@@ -22,11 +22,11 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     });
     let settings: Vec<Value> = settings.collect();
     let text = match &file {
-        Some(file) => format!("# file: {file}\n"),
+        Some(file) => format!("# file: {}\n", escaped(file)),
         None => "# no configuration file\n".to_owned(),
     };
     let rows = rows.iter().map(|row| {
-        let (name, value, origin) = (row.name(), row.value(), row.origin());
+        let (name, value, origin) = (row.name(), escaped(row.value()), row.origin());
         if let Some(value) = found.config.unused_value(row) {
             return [
                 name.to_owned(),

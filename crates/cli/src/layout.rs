@@ -83,20 +83,6 @@ fn column_widths<const N: usize>(rows: &[[String; N]], limit: usize) -> [usize; 
     })
 }
 
-/// Escapes the characters that control a terminal, or the lines or direction of text.
-pub(crate) fn escaped(text: &str) -> String {
-    let mut safe = String::new();
-    for letter in text.chars() {
-        let changes_layout = matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if letter.is_control() || changes_layout {
-            safe.extend(letter.escape_default());
-        } else {
-            safe.push(letter);
-        }
-    }
-    safe
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,7 +18,7 @@ use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
-use quorumlock::ConfigError;
+use quorumlock::{ConfigError, disturbs_output, escaped};
 use serde_json::{Value, json};
 
 use super::layout::wrapped;
@@ -41,7 +41,7 @@ impl Out {
         colour: Option<AnsiColor>,
     ) -> io::Result<()> {
         if self.json {
-            return print(format!("{value:#}\n")).map(drop);
+            return print(escaped_json(&format!("{value:#}\n"))).map(drop);
         }
         let (head, rest) = text.split_once('\n').unwrap_or((text, ""));
         let style = colour.map_or(Style::new(), |colour| colour.on_default());
@@ -49,7 +49,7 @@ impl Out {
         print(adapted(&text, &io::stdout())).map(drop)
     }
 
-    /// Prints an error or a notice to standard error. `kind` is the `event` field in JSON output.
+    /// Prints an error or a notice to standard error, as one line. `kind` is the `event` field in JSON output.
     pub(crate) fn report(self, kind: &str, text: impl Display) {
         self.report_with(kind, text, json!({}));
     }
@@ -59,9 +59,10 @@ impl Out {
         if self.json {
             more["event"] = kind.into();
             more["text"] = text.to_string().into();
-            return submit(move || overwrite_line(&format!("{more}\n")));
+            let line = escaped_json(&format!("{more}\n"));
+            return submit(move || overwrite_line(&line));
         }
-        let red = AnsiColor::Red.on_default();
+        let (red, text) = (AnsiColor::Red.on_default(), escaped(&text.to_string()));
         let line = format!("{red}quorumlock:{red:#} {text}\n");
         queue(wrapped(&line, io::stderr()));
     }
@@ -70,6 +71,20 @@ impl Out {
     pub(crate) fn warner(self) -> impl Fn(&ConfigError) {
         move |warning| self.report("warning", warning)
     }
+}
+
+/// Escapes those characters in serialised JSON that the text output escapes too. The values stay the same.
+pub(crate) fn escaped_json(json: &str) -> String {
+    let mut safe = String::with_capacity(json.len());
+    for letter in json.chars() {
+        // The serialiser has escaped the newlines within strings, so any other one separates two values.
+        if letter != '\n' && disturbs_output(letter) {
+            safe.push_str(&format!("\\u{:04x}", u32::from(letter)));
+        } else {
+            safe.push(letter);
+        }
+    }
+    safe
 }
 
 /// Prints `text` to standard output as it is. Returns `false` if the reader has closed the pipe, as `head` does.

@@ -11,6 +11,7 @@ mod clock_steps;
 mod common;
 mod container;
 mod drift;
+mod escapes;
 mod exits;
 mod flock;
 mod holders;
