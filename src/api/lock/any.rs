@@ -10,7 +10,7 @@
 //!
 //! Callers of one client with equal settings share the work that involves every lock, so each costs a constant amount of
 //! work and memory. Only a few of them at a time sweep the pool (try all of its locks), and the others reuse the result.
-//! Their [`Queue`] keeps one pending request for each lock, however many callers wait.
+//! Their [`Queue`] keeps at most one pending request for each lock, however many callers wait.
 //!
 //! No node sees `max_hold`, so callers also share that work if their values of it are merely similar.
 
@@ -36,6 +36,7 @@ use crate::quorum::Wait;
 
 mod pool;
 mod queue;
+mod reach;
 #[cfg(all(test, feature = "test-util"))]
 mod tests;
 
@@ -90,6 +91,9 @@ pub(super) async fn acquire(
         },
     };
     search.request.pool.record_grant(index, &claim.hold);
+    if let Some(queue) = search.current_queue() {
+        queue.on_held_here(index);
+    }
     Ok(Guard::new(part.held(claim), ThinVec::new()))
 }
 
@@ -120,7 +124,7 @@ impl Request {
 
     /// Tries each of these locks once, and returns the first grant. Any further grants are released.
     async fn try_any(&self, indices: &[usize], wait: Wait, limit: &Deadline) -> Outcome {
-        let kind = AcquireKind::Any(Arc::new(Demand::new(1, indices.len())));
+        let kind = AcquireKind::Any(Arc::new(Demand::new(1, indices.len(), limit.now())));
         let mut refusal = Refusal::default();
         let mut answers =
             FuturesUnordered::from_iter(self.send(indices, wait, Some(limit), &kind)?);
@@ -232,7 +236,7 @@ impl Search {
             }
             return self.try_all(limit).await;
         }
-        // The deadline has passed. The queue has been waiting for every lock, so one last try is enough to obtain the
+        // The deadline has passed. If the queue has been waiting for every lock, this asks for just one, to obtain the
         // error that explains why none was granted.
         match select(waiting, pin!(self.try_all(limit))).await {
             Either::Left((outcome, _)) | Either::Right((outcome, _)) => outcome,
@@ -250,7 +254,7 @@ impl Search {
             granted => return granted,
         }
         let _slot = self.shared.sweep_slots.acquire().await;
-        let queue = lock(&self.shared.queue).upgrade();
+        let queue = self.current_queue();
         if queue.is_some_and(|queue| queue.covers_the_pool(limit.now())) && refusal.is_retryable() {
             // Other callers of this client are queued and will get any lock that is free, so a sweep would be useless.
             return Err(refusal.into_error());
@@ -364,8 +368,12 @@ impl Search {
     }
 
     fn has_waiters(&self) -> bool {
-        let queue = lock(&self.shared.queue).upgrade();
-        queue.is_some_and(|queue| queue.has_waiters())
+        self.current_queue()
+            .is_some_and(|queue| queue.has_waiters())
+    }
+
+    fn current_queue(&self) -> Option<Arc<Queue>> {
+        lock(&self.shared.queue).upgrade()
     }
 
     fn queue(&self, engine: &Handle) -> Arc<Queue> {

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::api::lock::part::LockPart;
 use crate::api::overrides::Overrides;
+use crate::clock::Instant;
 use crate::engine::{Command, Hold, Survey};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::proto::key::lock_key;
@@ -60,6 +61,10 @@ impl Pool {
             attempt.headline = Headline::NoPermit;
         }
         error
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.parts[0].core.source().clock.now()
     }
 
     pub(super) fn has_one_client(&self) -> bool {

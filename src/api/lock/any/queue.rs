@@ -1,8 +1,8 @@
 //! The callers of one client that wait for any lock of a pool, first come, first served.
 //!
-//! The queue keeps one standing request in the wait queue of each lock. A request does not belong to a particular
-//! caller: its grant goes to the caller at the front, and then only that request is sent again. All requests share one
-//! [`Demand`], which counts the waiting callers, so the engine never grants more locks than there are callers.
+//! The queue keeps one standing request in the wait queue of each lock in its [`Reach`]. A request does not belong to a
+//! particular caller: its grant goes to the caller at the front, and then only that request is sent again. All requests
+//! share one [`Demand`], which counts the waiting callers, so the engine never grants more locks than there are callers.
 //!
 //! The queue has no task of its own. Each poll of a waiting caller distributes the answers that have arrived.
 //!
@@ -13,12 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::task::AtomicWaker;
 
+use super::reach::{Reach, Read};
 use super::{IndexedCall, Outcome, Request, Won, lock};
 use crate::clock::Instant;
 use crate::engine::{AcquireKind, Acquired, Claim, Demand, Handle};
@@ -36,7 +38,6 @@ pub(super) struct Queue {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
     next_position: Position,
     /// The callers that have no answer yet.
@@ -50,6 +51,9 @@ struct State {
     unsent: Vec<usize>,
     /// The indices of the locks that the nodes rejected. They are requested again whenever a new caller joins.
     rejected: Vec<usize>,
+    reach: Reach,
+    /// The pending read of the locks outside `reach`.
+    read: Option<Read>,
 }
 
 struct Caller {
@@ -60,12 +64,20 @@ struct Caller {
 
 impl Queue {
     pub(super) fn new(request: Request, engine: Handle) -> Self {
+        let (reach, unsent) = Reach::new(Arc::clone(&request.pool));
         let state = State {
-            unsent: (0..request.pool.parts.len()).collect(),
-            ..State::default()
+            next_position: 0,
+            waiting: BTreeMap::new(),
+            limits: BTreeSet::new(),
+            answered: BTreeMap::new(),
+            standing: FuturesUnordered::new(),
+            unsent,
+            rejected: Vec::new(),
+            reach,
+            read: None,
         };
         Queue {
-            demand: Arc::new(Demand::new(0, request.pool.parts.len())),
+            demand: Arc::new(Demand::new(0, request.pool.parts.len(), request.pool.now())),
             request,
             engine,
             front: Arc::default(),
@@ -80,7 +92,18 @@ impl Queue {
 
     /// Whether callers wait, and will get any lock that is free.
     pub(super) fn covers_the_pool(&self, now: Instant) -> bool {
-        self.has_waiters() && !self.demand.may_miss_a_lock(now)
+        self.has_waiters()
+            && !self.demand.may_miss_a_lock(now)
+            && lock(&self.state).reach.is_whole_pool()
+    }
+
+    /// Lets the callers also wait for a lock that another caller of this client has just got.
+    pub(super) fn on_held_here(&self, index: usize) {
+        let mut state = lock(&self.state);
+        if state.reach.choose_held(index) {
+            state.unsent.push(index);
+            self.dispatch(&mut state);
+        }
     }
 
     pub(super) fn join(self: Arc<Self>, max_hold: Option<Duration>) -> Waiting {
@@ -122,7 +145,7 @@ impl Queue {
         }
     }
 
-    /// Distributes the engine's answers to the waiting callers, and sends a request for each lock in `unsent`.
+    /// Distributes the engine's answers to the waiting callers, and sends the requests that they need.
     fn dispatch(&self, state: &mut State) {
         let waker = Waker::from(Arc::clone(&self.front));
         while !state.waiting.is_empty() {
@@ -130,12 +153,39 @@ impl Queue {
                 slot.register(&caller.waker);
             }
             let mut context = Context::from_waker(&waker);
-            match state.standing.poll_next_unpin(&mut context) {
-                Poll::Ready(Some((index, result))) => self.on_answer(state, index, result),
-                _ if state.unsent.is_empty() => return,
-                _ => self.send_missing(state),
+            if let Poll::Ready(Some((index, result))) = state.standing.poll_next_unpin(&mut context)
+            {
+                self.on_answer(state, index, result);
+                continue;
+            }
+            let further = state.reach.widen(state.waiting.len(), state.rejected.len());
+            state.unsent.extend(further);
+            if !state.unsent.is_empty() {
+                self.send_missing(state);
+            } else if self.poll_read(state, &mut context).is_pending() {
+                return;
             }
         }
+    }
+
+    /// Reads the locks that have no request, and chooses those that may be free.
+    fn poll_read(&self, state: &mut State, context: &mut Context<'_>) -> Poll<()> {
+        if state.reach.is_whole_pool() {
+            state.read = None;
+            return Poll::Pending;
+        }
+        let read = state
+            .read
+            .get_or_insert_with(|| state.reach.read(&self.engine));
+        let open = ready!(read.poll_unpin(context));
+        state.read = None;
+        match open {
+            Ok(open) => state
+                .unsent
+                .extend(state.reach.on_read(open, state.waiting.len())),
+            Err(error) => self.fail_callers(state, &error),
+        }
+        Poll::Ready(())
     }
 
     fn send_missing(&self, state: &mut State) {
@@ -153,6 +203,7 @@ impl Queue {
     fn on_answer(&self, state: &mut State, index: usize, result: Result<Acquired, AcquireError>) {
         match result {
             Ok(won) => {
+                state.reach.on_grant();
                 state.unsent.push(index);
                 if let Some((position, caller)) = self.remove_first(state) {
                     let won = with_own_limit(won.claim, caller.max_hold);
