@@ -135,7 +135,23 @@ pub fn minimum_survives_a_release_that_is_cancelled_in_a_hang(fixture: &Fixture)
     });
 }
 
+/// Whether the call was never sent, because too many of its client's calls were ahead of it.
+fn is_backlog(error: &AcquireError) -> bool {
+    let (text, causes) = (
+        error.to_string(),
+        [
+            "more calls are waiting",
+            "for this many calls",
+            "too few nodes keep up",
+        ],
+    );
+    matches!(error, AcquireError::Unavailable(_)) && causes.iter().any(|cause| text.contains(cause))
+}
+
 /// The store runs only for moments, so it answers within `node_timeout` but serves fewer calls than arrive.
+///
+/// A burst of replies can be so fast that the client takes its backlog for its own overload, which does not fail open.
+/// That limit is documented, so a call may fail with that error, provided that the store granted locks while it waited.
 pub fn fail_open_work_goes_on_with_a_slow_store(fixture: &Fixture) {
     let client = fixture.client();
     let run = |name: String| {
@@ -150,14 +166,30 @@ pub fn fail_open_work_goes_on_with_a_slow_store(fixture: &Fixture) {
         for _ in 0..10 {
             fixture.pause();
             for _ in 0..100 {
-                calls.push(tokio::spawn(run(calls.len().to_string())));
+                let (began, call) = (Instant::now(), run(calls.len().to_string()));
+                calls.push(tokio::spawn(
+                    async move { (call.await, began..Instant::now()) },
+                ));
             }
             tokio::time::sleep(380 * MS).await;
             fixture.resume();
             tokio::time::sleep(2 * MS).await;
         }
-        for call in calls {
-            assert!(call.await.expect("no panic").unwrap().is_some());
+        let calls = futures::future::try_join_all(calls)
+            .await
+            .expect("no panic");
+        let locked = calls
+            .iter()
+            .filter(|(ran, _)| matches!(ran, Ok(Some(true))));
+        let grants = Vec::from_iter(locked.map(|(_, span)| span.end));
+        for (ran, span) in calls {
+            match ran {
+                Ok(ran) => assert!(ran.is_some()),
+                Err(error) => {
+                    let was_served = grants.iter().any(|grant| span.contains(grant));
+                    assert!(is_backlog(&error) && was_served, "{error}");
+                }
+            }
         }
         soon(async || run("job".into()).await.unwrap() == Some(true)).await;
     });
