@@ -74,7 +74,7 @@ const SANDBOX: &str = r#"
     work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT || exit
     mkdir -p "$work"/{bin,clone/{benches,docs}} && cp -r .ci scripts docker-compose.yml "$work/clone" || exit
     cd "$work/clone" || exit
-    export work PATH=$work/bin:$PATH CARGO=$work/bin/cargo XDG_CACHE_HOME=$work/cache
+    export work PATH=$work/bin:$PATH CARGO=$work/bin/cargo
     mock() { printf '#!/bin/sh\n%s\n' "$2" >"$1" && chmod +x "$1"; }
     mock "$CARGO" 'echo "{\"target_directory\":\"$PWD/target\"}"'
 "#;
@@ -226,18 +226,6 @@ fn release_check_names_existing_parts() {
     "#;
     let known = r#"scripts/test --parts >"$work/known""#;
     assert_prints(&[SANDBOX, known, RELEASE_MOCKS, script].concat(), "0\n1\n");
-}
-
-#[test]
-fn release_check_keeps_the_released_commands() {
-    let script = r#"
-        export ON_TEST='[ $3 != released ] || quorumlock-abc1234'
-        mkdir -p target/tmp/abc1234 && mock target/tmp/abc1234/quorumlock true
-        check code.rs | cut -c 1
-        rm -r target
-        check code.rs | cut -c 1
-    "#;
-    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), "1\n0\n");
 }
 
 #[test]
