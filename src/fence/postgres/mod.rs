@@ -170,25 +170,7 @@ pub async fn highest_token(
     client: &impl GenericClient,
     resource: impl AsRef<[u8]>,
 ) -> Result<Option<FencingToken>, Error> {
-    Ok(read_highest(client, resource.as_ref()).await?)
-}
-
-/// Like [`highest_token`], but returns the error type of `tokio-postgres`.
-///
-/// # Errors
-/// Connection and server errors. Every server error displays as "db error".
-#[deprecated(note = "use `highest_token`, whose errors name their cause")]
-pub async fn highest(
-    client: &impl GenericClient,
-    resource: impl AsRef<[u8]>,
-) -> Result<Option<FencingToken>, tokio_postgres::Error> {
-    read_highest(client, resource.as_ref()).await
-}
-
-async fn read_highest(
-    client: &impl GenericClient,
-    resource: &[u8],
-) -> Result<Option<FencingToken>, tokio_postgres::Error> {
+    let resource = resource.as_ref();
     let parameters: [(&(dyn ToSql + Sync), Type); 1] = [(&resource, Type::BYTEA)];
     let row = client.query_typed_opt(sql::HIGHEST, &parameters).await?;
     let highest: Option<i64> = row.map(|row| row.try_get(0)).transpose()?;
