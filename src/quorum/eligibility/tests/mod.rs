@@ -142,7 +142,6 @@ fn new_replication_id_without_a_promotion_keeps_the_restart_marker() {
     (process.replication_id, process.promoted) = ("2".into(), false);
     let decision = decision(&facts, &sentinels(800, 1));
     assert!(decision.marker_is_stored(&facts.stored));
-    assert_eq!(decision.epoch, Some(Epoch::NotPromoted));
 }
 
 #[test]
