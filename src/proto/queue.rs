@@ -23,8 +23,8 @@ pub(crate) const MIN_WAIT_TO_YIELD: Duration = Duration::from_secs(1);
 /// Identifies a client in queues. It is random except for the prefix that [`client_id`] sets.
 pub(crate) type ClientId = u64;
 
-/// Makes a client id from a random number. The id starts with the digits `7e1a`, from which the Redis scripts know that
-/// this client encodes the length of its turn in its ranks. Clients of version 0.1.1 do not encode it.
+/// Makes a client id from a random number. The id starts with the digits `7e1a`, because the Redis scripts of 0.1.14
+/// read the length of a turn only from the ranks of such clients.
 pub(crate) fn client_id(random: u64) -> ClientId {
     0x7e1a << 48 | random >> 16
 }

@@ -7,7 +7,6 @@ use super::scripts::{Call, SHARED, double, int, number, release, text};
 const RESERVED: &[u8] = &[b'f'; 23];
 const TURN_MS: i64 = 100;
 const MAX_TURNS: i64 = 16;
-const STATES_TURN: &[u8] = b"7e1a";
 const BACKUP_CHECK_MS: i64 = 2000;
 const FRONT: usize = 16;
 const MAX_SWEEP: usize = 1000;
@@ -21,11 +20,8 @@ fn is_reader(rank: i64) -> bool {
     rank % 2 == 1
 }
 
-fn turn_ms(member: &[u8], rank: i64) -> i64 {
-    match id(member).starts_with(STATES_TURN) {
-        true => TURN_MS * (1 + rank / 2 % MAX_TURNS),
-        false => TURN_MS,
-    }
+fn turn_ms(rank: i64) -> i64 {
+    TURN_MS * (1 + rank / 2 % MAX_TURNS)
 }
 
 /// The context of a running script that works on one lock and its queue.
@@ -117,7 +113,7 @@ impl<'a, 'b> Queue<'a, 'b> {
         let Some((first, rank)) = self.notify(0, "turn 0", caller, readers_only)? else {
             return Ok(false);
         };
-        let turn = turn_ms(&first, rank);
+        let turn = turn_ms(rank);
         let together = is_reader(rank) && (readers_only || turn == TURN_MS);
         self.remove(&first)?;
         while together && let Some((member, _)) = self.notify(0, "turn 0", caller, true)? {

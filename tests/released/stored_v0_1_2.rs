@@ -83,7 +83,7 @@ async fn expiring_mark_stays_compatible_on_redis() {
     assert_mark_round_trip(&open(vec![server.url()]), || get(&server, &key)).await;
 }
 
-/// The id `7e1a…` says that the last four bits of the waiter's time, here 8, lengthen its turn by 100 ms each.
+/// The last four bits of the waiter's time, here 8, lengthen its turn by 100 ms each.
 #[tokio::test]
 async fn distant_waiter_gets_its_longer_turn_on_redis() {
     const WAITER: &str = "quorumlock:client:7e1abbe31a8e2d7f";

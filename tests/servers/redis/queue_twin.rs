@@ -22,11 +22,9 @@ const RENEW_READERS: &str = "
     end
     redis.call('PEXPIRE', KEYS[1], ARGV[1])";
 
-/// The name under which a client is stored in the queue. Every second client's id begins with `7e1a`, which tells the
-/// scripts that the client's rank also encodes the length of its turn.
+/// The name under which a client is stored in the queue.
 fn member(client: u64) -> String {
-    let mark = ["0000", "7e1a"][client as usize % 2];
-    format!("q:client:{mark}{client:012x}")
+    format!("q:client:{client:016x}")
 }
 
 /// The owner token of a client. The digits `51e0e1` announce that the owner's release wakes the queue. Client 5

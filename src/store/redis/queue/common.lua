@@ -11,8 +11,8 @@ local NO_KEY = -2
 local SHARED = string.rep('0', 40)
 -- A reservation is a value of the lock's key: RESERVED, one digit for its kind, and the id of a client.
 local RESERVED, FOR_CLIENT, FOR_READERS = string.rep('f', 23), 'f', 'e'
--- How long a reservation lasts: TURN_MS, or up to MAX_TURNS times that for a client whose id begins with STATES_TURN.
-local TURN_MS, MAX_TURNS, STATES_TURN = 100, 16, '7e1a'
+-- How long a reservation lasts: TURN_MS, or up to MAX_TURNS times that for a distant client.
+local TURN_MS, MAX_TURNS = 100, 16
 
 local function id_of(member_or_reservation)
   return member_or_reservation:sub(-16)
@@ -26,9 +26,8 @@ local function is_reserved_for(value, member)
   return is_reservation(value) and id_of(value) == id_of(member)
 end
 
-local function turn_ms(member, rank)
-  local further = id_of(member):sub(1, #STATES_TURN) == STATES_TURN and math.floor(rank / 2) % MAX_TURNS or 0
-  return TURN_MS * (1 + further)
+local function turn_ms(rank)
+  return TURN_MS * (1 + math.floor(rank / 2) % MAX_TURNS)
 end
 
 -- Returns the member at `index`, whether it is a reader, and its rank.
@@ -62,7 +61,7 @@ local function give_turn(caller, readers_only)
   if not first then
     return false
   end
-  local member, turn = first, turn_ms(first, rank)
+  local member, turn = first, turn_ms(rank)
   local together = reads and (readers_only or turn == TURN_MS)
   while member do
     call('ZREM', queue, member)
