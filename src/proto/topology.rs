@@ -23,6 +23,7 @@ pub(crate) enum Locator {
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct HostPort {
+    /// An IPv6 address has no brackets here.
     pub(crate) host: Arc<str>,
     pub(crate) port: u16,
 }

@@ -1,6 +1,5 @@
 //! Code shared by etcd and ZooKeeper: the list of a cluster's members, and the choice of a member to connect to.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use crate::net::attempts::lookup;
 use crate::net::dial::{configure_tcp, socket_fault};
 use crate::net::no_signal::NoSignal;
 use crate::net::tls::{self, TlsOptions};
-use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
+use crate::proto::{Credentials, Fault, FaultKind, HostPort, NodeIdentity};
 
 mod url;
 
@@ -46,19 +45,11 @@ pub(super) enum Logins {
 /// The configured members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Members {
-    pub(super) all: Vec<Member>,
+    pub(super) all: Vec<HostPort>,
     /// `Some` if the URLs ask for TLS.
     pub(crate) tls: Option<TlsOptions>,
     /// The path in ZooKeeper's URLs: empty, or with a slash at the start and none at the end.
     pub(super) chroot: String,
-}
-
-/// The host and port of one member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member {
-    /// An IPv6 address has no brackets here.
-    host: String,
-    port: u16,
 }
 
 impl Members {
@@ -82,14 +73,14 @@ impl Members {
         logins: Logins,
         connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
     ) -> Result<(C, NodeIdentity), Fault> {
-        let resolve = async |member: &Member| lookup(&member.host, member.port).await;
+        let resolve = async |member: &HostPort| lookup(&member.host, member.port).await;
         self.race(logins, resolve, connect).await
     }
 
     async fn race<C>(
         &self,
         logins: Logins,
-        resolve: impl AsyncFn(&Member) -> Result<Vec<SocketAddr>, Fault>,
+        resolve: impl AsyncFn(&HostPort) -> Result<Vec<SocketAddr>, Fault>,
         connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
     ) -> Result<(C, NodeIdentity), Fault> {
         let started = Instant::now();
@@ -135,7 +126,7 @@ impl Members {
     /// Calls `connect` for each of the member's addresses, and yields the results in the order of completion.
     fn attempts<T>(
         &self,
-        member: &Member,
+        member: &HostPort,
         addresses: impl Future<Output = Result<Vec<SocketAddr>, Fault>>,
         connect: &impl AsyncFn(Endpoint) -> Result<T, Fault>,
     ) -> impl Stream<Item = Result<T, Fault>> {
@@ -170,7 +161,7 @@ fn relevance(fault: &Fault) -> u8 {
 /// One address of a member.
 #[derive(Clone)]
 pub(super) struct Endpoint {
-    pub(super) member: Member,
+    pub(super) member: HostPort,
     address: SocketAddr,
     pub(super) tls: Option<TlsOptions>,
 }
@@ -199,21 +190,11 @@ impl Endpoint {
 
     #[cfg(test)]
     pub(super) fn plain(address: SocketAddr) -> Self {
-        let (host, port) = (address.ip().to_string(), address.port());
+        let (host, port) = (address.ip().to_string().into(), address.port());
         Endpoint {
-            member: Member { host, port },
+            member: HostPort { host, port },
             address,
             tls: None,
-        }
-    }
-}
-
-/// Formats the member as in a URL, with an IPv6 address in brackets.
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
         }
     }
 }
@@ -271,7 +252,7 @@ mod tests {
             tls: None,
             chroot: String::new(),
         };
-        let resolve = async |_: &Member| Ok((0..outcomes.len() as u16).map(address).collect());
+        let resolve = async |_: &HostPort| Ok((0..outcomes.len() as u16).map(address).collect());
         let connect = async |endpoint: Endpoint| {
             let port = endpoint.address.port();
             match outcomes[usize::from(port)] {
@@ -306,7 +287,7 @@ mod tests {
             chroot: String::new(),
         };
         // Each port number doubles as the duration of that address's login in milliseconds.
-        let resolve = async |_: &Member| Ok(vec![address(400), address(1200)]);
+        let resolve = async |_: &HostPort| Ok(vec![address(400), address(1200)]);
         let connect = async |endpoint: Endpoint| {
             let port = endpoint.address.port();
             tokio::time::sleep(Duration::from_millis(port.into())).await;
