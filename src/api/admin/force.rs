@@ -2,10 +2,11 @@
 
 use tracing::warn;
 
-use super::verdict::{self, NodeKey, causes, faults};
+use super::status::{NodeKey, causes, faults};
 use super::{KeyState, OwnerId};
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
+use crate::api::verdict;
 use crate::engine::Command;
 use crate::error::{ConfigError, Printable};
 use crate::proto::key::lock_key;
@@ -212,8 +213,8 @@ impl ForceReleaseError {
 
 #[cfg(test)]
 mod tests {
-    use super::super::verdict::tests::keys;
     use super::*;
+    use crate::api::verdict::tests::keys;
     use crate::quorum::Quorum;
 
     #[test]

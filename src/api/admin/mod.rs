@@ -1,7 +1,7 @@
 //! The calls for operators: lock status, listing, health check and forced release.
 //!
 //! ```text
-//!   status, list, force_release ─┐                      ┌─► verdict.rs: what the keys mean by quorum
+//!   status, list, force_release ─┐                      ┌─► api/verdict.rs: what the keys mean by quorum
 //!                                ├─ Command::Query × N ─┤
 //!   check ───────────────────────┘                      └─► check/findings.rs: what should be fixed
 //! ```
@@ -19,6 +19,7 @@ use crate::api::broadcast::{Broadcaster, ReplyWait, key_state};
 use crate::api::client::Client;
 use crate::api::jobs::last_run;
 use crate::api::refusal::refused;
+use crate::api::verdict::{self, read_until_settled};
 use crate::clock::Instant;
 use crate::config::check_resource;
 use crate::error::{AcquireError, ConfigError};
@@ -36,9 +37,9 @@ mod label;
 mod list;
 mod marks;
 mod scan;
+mod status;
 mod table;
 mod text;
-pub(super) mod verdict;
 
 pub use crate::api::guard::Label;
 pub use check::{
@@ -48,8 +49,9 @@ pub use force::{ForceReleaseError, ForcedRelease};
 pub use holders::ClientInfo;
 pub use list::{Listed, Listing};
 pub use marks::{ForgetError, Mark, Marks};
-pub use verdict::{LockState, NodeKey, Status};
+pub use status::{NodeKey, Status};
 
+pub use crate::api::verdict::LockState;
 pub use crate::proto::{KeyState, OwnerId};
 
 /// The status of a lock, for operators.
@@ -284,17 +286,4 @@ impl Client {
 /// The fault of each node if the client cannot start.
 fn unusable(error: AcquireError) -> Fault {
     Fault::new(FaultKind::ConnectionLost, error.to_string())
-}
-
-/// Reads the key of a lock until the replies settle its state. The nodes that have not answered by then count as timed
-/// out.
-pub(super) async fn read_until_settled(nodes: &Broadcaster, key: Vec<u8>) -> Vec<KeyState> {
-    let mut keys = vec![KeyState::Failed(FaultKind::Timeout.into()); nodes.names.len()];
-    let mut replies = nodes.gather(&AdminOp::Read(vec![key]), ReplyWait::AfterQuorum);
-    while !verdict::is_settled(&keys)
-        && let Some((node, reply)) = replies.next().await
-    {
-        keys[node] = key_state(reply);
-    }
-    keys
 }

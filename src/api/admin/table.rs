@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::check::report::{Finding, NodeReport, Report};
 use super::list::Truncation;
-use super::verdict::causes;
+use super::status::causes;
 use super::{ClientInfo, ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
 use crate::api::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;

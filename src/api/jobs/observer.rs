@@ -12,10 +12,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::done_mark::record_of;
 use super::subscription::Subscription;
-use crate::api::admin::{LockState, verdict};
 use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Announcement;
 use crate::api::lock::Resource;
+use crate::api::verdict::{self, LockState};
 use crate::engine::Handle;
 use crate::error::AcquireError;
 use crate::proto::record::leader_key;

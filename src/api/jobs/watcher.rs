@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 
 use super::observer::{Interest, Observation, Observer};
-use crate::api::admin::LockState;
 use crate::api::client::Client;
 use crate::api::guard::Announcement;
 use crate::api::lock::Resource;
+use crate::api::verdict::LockState;
 use crate::error::AcquireError;
 use crate::quorum::FencingToken;
 

@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::verdict::{self, tests::keys};
 use super::*;
+use crate::api::verdict::{self, tests::keys};
 
 #[test]
 fn each_lock_state_is_shown_in_one_line() {

@@ -3,83 +3,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::ClientInfo;
-use crate::api::jobs::LastRun;
+use super::broadcast::{Broadcaster, ReplyWait, key_state};
 use crate::proto::reports::is_default_label;
-use crate::proto::{Fault, KeyState, OwnerId};
+use crate::proto::{AdminOp, Fault, FaultKind, KeyState, OwnerId};
 use crate::quorum::Quorum;
-
-/// The state of one lock, both as a quorum sees it and for each node. Returned by
-/// [`Client::status`](crate::Client::status).
-///
-/// With the feature `serde` it can be serialised, times as whole milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[non_exhaustive]
-pub struct Status {
-    /// The resource, byte for byte.
-    #[cfg_attr(
-        feature = "serde",
-        serde(flatten, serialize_with = "super::json::resource")
-    )]
-    pub resource: Vec<u8>,
-    /// The state of the lock, as a quorum of nodes reports it.
-    #[cfg_attr(feature = "serde", serde(flatten))]
-    pub state: LockState,
-    /// The holder's label: see [`Client::label`](crate::Client::label). It is not authenticated: anyone who may write
-    /// keys can write a label.
-    pub label: Option<String>,
-    /// The process that holds the lock exclusively, once it has done so for three to six seconds. A detached lease may
-    /// still show an earlier holder. On PostgreSQL, etcd and ZooKeeper, a label takes its place.
-    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
-    pub holder: Option<ClientInfo>,
-    /// The clients that have extended a shared hold of the lock, with the limits of [`Status::waiters`].
-    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
-    pub readers: Vec<ClientInfo>,
-    /// On Redis, the clients that have waited ten seconds for a held lock, the earliest first. A node keeps eight
-    /// clients for each lock, and a client reports eight locks. A client that has died stays for up to 40 s.
-    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
-    pub waiters: Vec<ClientInfo>,
-    /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
-    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
-    pub last_run: Option<LastRun>,
-    /// How many clients wait for the lock in the nodes' queue. A client counts once, however many of its callers wait.
-    /// `None` if the client uses no queue, or if no quorum reported the number. Reading it on Redis
-    /// needs `+zcard`.
-    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
-    pub waiting: Option<usize>,
-    /// This client's `max_ttl`, if restarted nodes wait and the lease is longer. The holder then has `long_leases` or
-    /// another `max_ttl`, and this client may count a restarted node before the lease has ended.
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            rename = "exceeded_max_ttl_ms",
-            serialize_with = "super::json::millis",
-            skip_serializing_if = "Option::is_none"
-        )
-    )]
-    pub exceeded_max_ttl: Option<Duration>,
-    /// How many nodes make a quorum.
-    pub needed: usize,
-    /// An eight-digit hash of the configured nodes, independent of their order. Services with different fingerprints
-    /// may not exclude each other. `sort nodes.txt | sha1sum | cut -c1-8` computes it from a file with one `host:port`
-    /// per line, spelled as in the configuration.
-    pub fingerprint: String,
-    /// An eight-digit hash of all settings that clients must agree on, including the nodes and the
-    /// prefix: see [`Config::fingerprint`](crate::Config::fingerprint).
-    pub settings_fingerprint: String,
-    /// Every node, in the order of the configuration.
-    pub nodes: Vec<NodeKey>,
-}
-
-impl Status {
-    /// Whether the lock has no holder, but is reserved for the first waiting client. Other clients are refused until
-    /// that client takes the lock, or until the reservation expires after a fraction of a second.
-    #[must_use]
-    pub fn is_reserved(&self) -> bool {
-        self.state == LockState::Free && is_reserved(self.nodes.iter().map(|node| &node.state))
-    }
-}
 
 /// The state of a lock, derived from its keys on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +28,7 @@ pub enum LockState {
         /// keys that never expire, which this library does not write.
         #[cfg_attr(
             feature = "serde",
-            serde(rename = "left_ms", serialize_with = "super::json::millis")
+            serde(rename = "left_ms", serialize_with = "crate::proto::json::millis")
         )]
         left: Option<Duration>,
     },
@@ -116,11 +43,11 @@ pub enum LockState {
         /// How long the key remains on a quorum, as in [`LockState::Held`].
         #[cfg_attr(
             feature = "serde",
-            serde(rename = "left_ms", serialize_with = "super::json::millis")
+            serde(rename = "left_ms", serialize_with = "crate::proto::json::millis")
         )]
         left: Option<Duration>,
     },
-    /// A quorum of nodes has no holder's key. The lock may still be [reserved](Status::is_reserved).
+    /// A quorum of nodes has no holder's key. The lock may still be [reserved](crate::admin::Status::is_reserved).
     Free,
     /// No owner has a quorum, and no quorum of nodes is free either. Several clients are contending for the lock, or a
     /// former holder's keys have not expired yet, or the key contains data that is not a lock.
@@ -155,34 +82,9 @@ impl LockState {
     }
 }
 
-/// The state of a lock's key on one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[non_exhaustive]
-pub struct NodeKey {
-    /// Host and port, or the socket's path.
-    pub node: String,
-    /// The state of the lock's key on that node.
-    #[cfg_attr(feature = "serde", serde(flatten))]
-    pub state: KeyState,
-}
-
-/// The name and the fault of each node that could not be read.
-pub(super) fn faults(nodes: &[NodeKey]) -> impl Iterator<Item = (&str, &Fault)> {
-    nodes.iter().filter_map(|node| match &node.state {
-        KeyState::Failed(fault) => Some((&*node.node, fault)),
-        _ => None,
-    })
-}
-
-/// Describes each of the [`faults`] once.
-pub(super) fn causes(nodes: &[NodeKey]) -> String {
-    Fault::describe_all(faults(nodes)).join("; ")
-}
-
 /// Replaces a missing key with a fault if its node restarted recently. That node may have lost the key, so the lock is
 /// not known to be free there.
-pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
+pub(crate) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
     match restart_faults {
         Some(why) if key.is_vacant() => KeyState::Failed(why),
         _ => key,
@@ -190,7 +92,7 @@ pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<F
 }
 
 /// Returns each owner with the number of nodes that have its key, the largest number first.
-pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
+pub(crate) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
     let mut owners: Vec<(OwnerId, usize)> = Vec::new();
     for (owner, _) in keys.iter().filter_map(KeyState::owner) {
         match owners.iter_mut().find(|(other, _)| *other == owner) {
@@ -203,7 +105,7 @@ pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
 }
 
 /// Derives the state of the lock from the keys of all nodes.
-pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
+pub(crate) fn judge(keys: &[KeyState]) -> LockState {
     let quorum = Quorum::of(keys.len());
     let needed = quorum.needed();
     let count = |rule: fn(&KeyState) -> bool| keys.iter().filter(|key| rule(key)).count();
@@ -247,20 +149,33 @@ pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
 }
 
 /// Whether so many nodes have reserved the lock for a waiting client that the other nodes cannot form a quorum.
-pub(in crate::api) fn is_reserved<'a>(keys: impl ExactSizeIterator<Item = &'a KeyState>) -> bool {
+pub(crate) fn is_reserved<'a>(keys: impl ExactSizeIterator<Item = &'a KeyState>) -> bool {
     let spare = Quorum::of(keys.len()).spare();
     let reservations = keys.filter(|key| matches!(key, KeyState::Reserved { .. }));
     reservations.count() > spare
 }
 
 /// Whether `keys` show that the lock is held, reserved or free, whatever the nodes without an answer have.
-pub(super) fn is_settled(keys: &[KeyState]) -> bool {
+pub(crate) fn is_settled(keys: &[KeyState]) -> bool {
     let absent = keys.iter().filter(|key| **key == KeyState::Absent).count();
     judge(keys).is_held() || is_reserved(keys.iter()) || absent >= Quorum::of(keys.len()).needed()
 }
 
+/// Reads the key of a lock until the replies settle its state. The nodes that have not answered by then count as timed
+/// out.
+pub(crate) async fn read_until_settled(nodes: &Broadcaster, key: Vec<u8>) -> Vec<KeyState> {
+    let mut keys = vec![KeyState::Failed(FaultKind::Timeout.into()); nodes.names.len()];
+    let mut replies = nodes.gather(&AdminOp::Read(vec![key]), ReplyWait::AfterQuorum);
+    while !is_settled(&keys)
+        && let Some((node, reply)) = replies.next().await
+    {
+        keys[node] = key_state(reply);
+    }
+    keys
+}
+
 /// Returns each node's label of the owner that has a quorum, including default labels.
-pub(super) fn labels(keys: &[KeyState]) -> impl Iterator<Item = &str> {
+pub(crate) fn labels(keys: &[KeyState]) -> impl Iterator<Item = &str> {
     let holder = judge(keys).owner();
     keys.iter().filter_map(move |key| match key {
         KeyState::Lock { owner, label, .. } if Some(*owner) == holder => label.as_deref(),
@@ -269,11 +184,11 @@ pub(super) fn labels(keys: &[KeyState]) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the label that the application has given the lock.
-pub(super) fn label(keys: &[KeyState]) -> Option<String> {
+pub(crate) fn label(keys: &[KeyState]) -> Option<String> {
     labels(keys)
         .find(|label| !is_default_label(label))
         .map(str::to_owned)
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
