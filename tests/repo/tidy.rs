@@ -114,9 +114,13 @@ fn cargo_lock_files_list_the_librarys_dependencies() {
         .iter()
         .filter(|(name, _)| name.ends_with("Cargo.lock"))
     {
-        let entry = lock
-            .split("[[package]]")
-            .find(|it| it.contains("name = \"quorumlock\"\n"));
+        // The benchmarks also list the last release, under another version.
+        let library = concat!(
+            "name = \"quorumlock\"\nversion = \"",
+            env!("CARGO_PKG_VERSION"),
+            "\"\n"
+        );
+        let entry = lock.split("[[package]]").find(|it| it.contains(library));
         let entry = entry.unwrap_or_default();
         let missing = needed
             .iter()
