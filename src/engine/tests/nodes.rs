@@ -66,7 +66,10 @@ fn flapping_node_is_logged_once_it_stays_down() {
     scene.event(0, Event::Disconnected(refused()));
     scene.event(0, Event::Down(refused()));
     assert_eq!(look(&mut scene), 1, "it may be back soon");
-    scene.after(ms(61_000));
+    scene.after(ms(2_000));
+    scene.event(0, Event::Down(refused()));
+    assert_eq!(look(&mut scene), 1);
+    scene.after(ms(1_000));
     (0..2).for_each(|_| scene.event(0, Event::Down(refused())));
     assert_eq!(look(&mut scene), 2);
 }
