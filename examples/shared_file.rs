@@ -11,14 +11,15 @@
 //!
 //! One process, the keeper, owns the file, and writers send it each line with their fencing token. Each writer is a
 //! separate process, so that one can be paused with SIGSTOP between its last check of the lock and its write. No lock
-//! can prevent that write; only the keeper can refuse it. The program exits with 0 only if the file is as expected.
+//! can prevent that write; only the keeper can refuse it, even after its own restart. The program exits with 0
+//! only if the file is as expected.
 
 mod local;
 
 use std::error::Error;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::time::Duration;
 
@@ -80,44 +81,42 @@ async fn write_twice(name: &str) -> Result<(), Failure> {
 
 /// The file, and the highest token that has written to it.
 ///
-/// The token is kept in memory, which is enough because the file is deleted with this process. A file that outlives its
-/// keeper would have to store the token too, for example in its first line.
+/// `Highest` forgets its token when the keeper ends. So each line begins with its writer's token, which thus lasts as
+/// long as the data.
 struct Keeper {
-    path: PathBuf,
     file: File,
     highest: Highest,
 }
 
 impl Keeper {
-    fn new() -> io::Result<Keeper> {
-        let name = format!("quorumlock-shared-file-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        let file = OpenOptions::new()
-            .append(true)
-            .create_new(true)
-            .open(&path)?;
-        let highest = Highest::new();
-        Ok(Keeper {
-            path,
-            file,
-            highest,
-        })
+    fn open(path: &Path) -> Result<Keeper, Failure> {
+        let file = OpenOptions::new().append(true).open(path)?;
+        let tokens = read_lines(path)?.into_iter().map(|(token, _)| token);
+        let highest = Highest::starting_at(tokens.max().unwrap_or(FencingToken::NONE));
+        Ok(Keeper { file, highest })
     }
 
     /// Appends a line, unless a higher token has written before.
     fn write(&mut self, token: FencingToken, line: &str) -> io::Result<Result<(), Stale>> {
-        let mut file = &self.file;
-        match self.highest.write(token, || writeln!(file, "{line}")) {
+        let (mut file, line) = (&self.file, format!("{} {line}\n", u64::from(token)));
+        let append = || {
+            file.write_all(line.as_bytes())?;
+            file.sync_data()
+        };
+        match self.highest.write(token, append) {
             Ok(written) => written.map(Ok),
             Err(stale) => Ok(Err(stale)),
         }
     }
 }
 
-impl Drop for Keeper {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
-    }
+/// The token and the text of each line.
+fn read_lines(path: &Path) -> Result<Vec<(FencingToken, String)>, Failure> {
+    let parse = |line: &str| {
+        let (token, text) = line.split_once(' ').ok_or("a line without a token")?;
+        Ok((FencingToken::from_u64(token.parse()?), text.to_owned()))
+    };
+    std::fs::read_to_string(path)?.lines().map(parse).collect()
 }
 
 // --- the story --------------------------------------------------------------------------------
@@ -125,7 +124,8 @@ impl Drop for Keeper {
 fn tell() -> Result<(), Failure> {
     // If the nodes are missing, this says so before a writer starts.
     local::nodes();
-    let mut keeper = Keeper::new()?;
+    let file = tempfile::NamedTempFile::new()?;
+    let mut keeper = Keeper::open(file.path())?;
     println!("Ada takes the lock and writes a line.");
     let mut ada = Writer::start("ada")?;
     let old = ada.ready()?;
@@ -147,6 +147,9 @@ fn tell() -> Result<(), Failure> {
         return Err(format!("bob was refused: {stale}").into());
     }
 
+    println!("The keeper restarts, and finds Bob's token in the file.");
+    keeper = Keeper::open(file.path())?;
+
     println!("Ada goes on, knows nothing, and writes.");
     ada.signal("CONT")?;
     let Err(stale) = ada.serve(&mut keeper)? else {
@@ -162,9 +165,9 @@ fn tell() -> Result<(), Failure> {
     bob.over()?;
 
     println!("\nThe file:");
-    let text = std::fs::read_to_string(Path::new(&keeper.path))?;
-    text.lines().for_each(|line| println!("  {line}"));
-    let expected = "ada, line 1\nbob, line 1\nbob, line 2\n";
+    let text = Vec::from_iter(read_lines(file.path())?.into_iter().map(|(_, text)| text));
+    text.iter().for_each(|line| println!("  {line}"));
+    let expected = ["ada, line 1", "bob, line 1", "bob, line 2"];
     if text != expected || new <= old || stale.offered != old || stale.highest != new {
         return Err(format!("tokens {old} and {new}, refused: {stale}").into());
     }

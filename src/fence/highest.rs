@@ -10,7 +10,8 @@ use crate::quorum::FencingToken;
 ///
 /// Use it for a resource that one process owns: a file, a device, or a connection to a service without token support.
 /// The token is lost when the process exits. If the resource outlives the process, store the token with it, and restore
-/// it with [`Highest::starting_at`].
+/// it with [`Highest::starting_at`], as `examples/shared_file.rs` does. A holder that reads before it writes must have
+/// its token checked and stored before the read.
 ///
 /// ```
 /// use quorumlock::{FencingToken, fence::Highest};

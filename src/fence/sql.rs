@@ -23,7 +23,7 @@ use crate::proto::migrations::migrations;
 /// run it at once. `quorumlock sql --fence` prints it.
 ///
 /// Do not use this constant as a migration: tools that keep checksums refuse a text that differs between releases, as
-/// this one does between 0.1.9 and 0.1.10. Copy those two files into your own migrations instead. Send the SQL whole, since
+/// this one may. Copy those two files into your own migrations instead. Send the SQL whole, since
 /// it has semicolons inside comments and blocks.
 pub const CREATE_TABLE: &str = migrations!(
     "0001_quorumlock_fence.up.sql",

@@ -196,8 +196,9 @@ impl<'a> Update<'a> {
     /// Two: one prepares the statement and one executes it. If the update is refused, two more read the reason.
     ///
     /// # Guarantee
-    /// The row's token never decreases, and no update is lost, as long as every writer of these columns uses the same
-    /// conditions.
+    /// The row's token never decreases, as long as every writer of these columns uses the same conditions. A token alone
+    /// does not protect a value that was read earlier, because a stale holder can still write until the new token is
+    /// stored. So either add [`Update::version`], or store the token before the read, by an update that sets no column.
     ///
     /// # Examples
     /// See [`Update`].

@@ -10,6 +10,7 @@ mod reservations;
 mod run;
 mod run_anyway;
 mod run_to_end;
+mod run_until_sigterm;
 mod seat;
 mod serve;
 mod thumbnail;
@@ -28,6 +29,7 @@ use tokio::time::{sleep, timeout};
 use self::http_status::http_status;
 use self::on_timer::on_timer;
 use self::run_to_end::run_to_end;
+use self::run_until_sigterm::run_until_sigterm;
 use self::serve::serve;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -43,6 +45,7 @@ fn page_shows_the_tested_code() {
         (recipes, include_str!("on_timer.rs")),
         (recipes, include_str!("run_anyway.rs")),
         (recipes, include_str!("run_to_end.rs")),
+        (recipes, include_str!("run_until_sigterm.rs")),
         (recipes, include_str!("seat.rs")),
         (recipes, include_str!("serve.rs")),
     ] {
@@ -172,4 +175,38 @@ async fn shutdown_keeps_the_lock_of_a_cancelled_request() {
     served.unwrap();
     assert!(early.unwrap_err().is_contended());
     assert!(rival.try_acquire().await.is_ok());
+}
+
+/// One request works until a second after SIGTERM. Others wait for its lock, and for a lock that another host keeps.
+#[tokio::test(start_paused = true)]
+async fn shutdown_waits_for_work_but_not_for_waiters() {
+    const SECOND: Duration = Duration::from_secs(1);
+    let cluster = Cluster::with_tokio_clock(3);
+    let (client, begin) = (cluster.client(), tokio::time::Instant::now());
+    let _elsewhere = cluster.client().lock("busy").await.unwrap();
+    let requests = ["job", "job", "busy"].map(|name| {
+        run_until_sigterm(client.lock(name), sleep(SECOND), async |held| {
+            sleep(2 * SECOND).await;
+            held.is_held()
+        })
+    });
+    let server = tokio::spawn(async {
+        let outcomes = futures::future::try_join_all(requests).await;
+        assert_eq!(outcomes.unwrap(), [Some(true), None, None]);
+    });
+    serve(&client, server, sleep(SECOND)).await.unwrap();
+    assert_eq!(begin.elapsed().as_secs(), 2);
+    assert_eq!(cluster.copies("job"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn surplus_permits_lower_the_limit_of_old_processes() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let (old, new) = (cluster.client().semaphore("uploads", 5), cluster.client());
+    let _surplus = new.lock_all(["uploads/3", "uploads/4"]).await.unwrap();
+    let new = new.semaphore("uploads", 3);
+    let _working = tokio::try_join!(old.acquire(), old.acquire(), new.acquire()).unwrap();
+    for semaphore in [old, new] {
+        assert!(semaphore.try_acquire().await.unwrap_err().is_contended());
+    }
 }
