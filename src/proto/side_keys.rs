@@ -1,4 +1,4 @@
-//! The keys that accompany a lock's key: its readers (P18), a writer intent (P20) and its label.
+//! The keys that accompany a lock's key: its readers (P18), a writer intent (P20), its tombstone (P6) and its label.
 
 /// The key of the sorted set of readers.
 pub(crate) fn readers_key(lock_key: &[u8]) -> Vec<u8> {
@@ -21,6 +21,11 @@ pub(crate) fn label_key(lock_key: &[u8]) -> Vec<u8> {
 /// The key that exists while a writer waits for readers.
 pub(crate) fn writer_intent_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":wish"].concat()
+}
+
+/// The key that names the owners whose keys a forced release has deleted.
+pub(crate) fn tombstone_key(lock_key: &[u8]) -> Vec<u8> {
+    [lock_key, b":forced"].concat()
 }
 
 /// Extracts the text from a stored label, `<owner token> <text>`. Returns `None` if the label belongs to another owner.

@@ -48,8 +48,8 @@ pub struct ForcedRelease {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForceReleaseError {
-    /// Too few nodes answered. A holder may still have its key on the unreachable nodes, and may restore it on the
-    /// other nodes. The keys that were found are deleted. Repeat the call once the nodes answer.
+    /// Too few nodes answered. A holder may still have its key on the unreachable nodes, and may keep its lock with
+    /// them. The keys that were found are deleted. Repeat the call once the nodes answer.
     #[error("{}", .0.doubt())]
     Unconfirmed(Box<ForcedRelease>),
     /// The resource's name cannot be used. Nothing was sent.
@@ -68,9 +68,12 @@ impl Client {
     /// **The holder may still be at work.** It learns of the loss
     /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a
     /// node timeout, and until then another client may get the lock. Only a resource that checks [fencing
-    /// tokens](crate::FencingToken) is protected meanwhile. If some nodes were unreachable or far behind, the holder may
-    /// restore its keys, even after this has returned `Ok`. To be certain, check with [`Client::status`] that the lock is
-    /// still free after the holder's TTL. An exclusive holder in this client learns of the loss at once.
+    /// tokens](crate::FencingToken) is protected meanwhile. An exclusive holder in this client learns of the loss at once.
+    ///
+    /// # Guarantee
+    /// After `Ok`, the holder cannot restore its lock, unless all nodes on which its key was deleted fail or lose their
+    /// data before it hears from one of them. On Redis and Valkey, that needs a holder of release 0.1.15 or later, and
+    /// for readers the operator's permission `+zrange`.
     ///
     /// # Errors
     /// [`ForceReleaseError::Unconfirmed`] if too few nodes answered to be certain: call it again
@@ -174,7 +177,7 @@ impl Client {
 impl ForcedRelease {
     /// Whether the release is certain to have ended the lock. That is the case if the holder lost so many keys that it
     /// gives up at its next extension, or if no owner can have had a quorum. Otherwise a holder may have its remaining
-    /// keys on the nodes that did not answer, and its next extension would restore the deleted keys (P7).
+    /// keys on the nodes that did not answer, and may never read a tombstone (P6).
     fn is_certain(&self) -> bool {
         let failed = faults(&self.nodes).count();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
@@ -225,7 +228,7 @@ mod tests {
             ("11000", true),
             ("00000", true),
             ("000xx", true),
-            // The holder may have keys on both unreachable nodes. It would then restore the two deleted keys.
+            // The holder may have keys on both unreachable nodes, and needs no node that has a tombstone.
             ("110xx", false),
             ("11xxx", false),
             ("1100x", false),

@@ -1,9 +1,9 @@
 -- Extends a lease on this node (P7). Never shortens, never touches another owner's key.
 --
--- KEYS[1]  the lock's key     KEYS[2]  its register. Left out without fencing
+-- KEYS[1]  the lock's key     KEYS[2]  its tombstone, if it can have one    KEYS[3]  its register, only with fencing
 -- ARGV[1]  owner token        ARGV[2]  TTL in milliseconds    ARGV[3]  '1': set an absent key again
 -- ARGV[4]  the last number of the holder's block: stored before the key is set again
--- Returns  1 renewed, 2 set again, 0 absent and left so, -1 held by another owner
+-- Returns  1 renewed, 2 set again, 0 absent and left so, -1 held by another owner, -2 released by force
 local call = redis.call
 local owner = call('GETRANGE', KEYS[1], '0', '40')
 if owner == ARGV[1] then
@@ -12,13 +12,17 @@ if owner == ARGV[1] then
     call('PEXPIRE', KEYS[1], ARGV[2])
   end
   return 1
+end
+local removed = KEYS[2] and redis.pcall('GETRANGE', KEYS[2], '0', '-1')
+if type(removed) == 'string' and string.find(removed, ARGV[1], 1, true) then
+  return -2
 elseif owner ~= '' or call('PTTL', KEYS[1]) ~= -2 then
   return -1
 elseif ARGV[3] ~= '1' then
   return 0
 end
-if KEYS[2] and tonumber(call('ZSCORE', KEYS[2], 't') or 0) < tonumber(ARGV[4]) then
-  call('ZADD', KEYS[2], ARGV[4], 't')
+if KEYS[3] and tonumber(call('ZSCORE', KEYS[3], 't') or 0) < tonumber(ARGV[4]) then
+  call('ZADD', KEYS[3], ARGV[4], 't')
 end
 call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
 return 2

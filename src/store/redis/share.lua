@@ -2,7 +2,7 @@
 --
 -- KEYS[1]  the lock's key: forty zeros while the lock is shared
 -- KEYS[2]  the readers: a sorted set of owner tokens, scored by their expiry in ms of this node's TIME
--- KEYS[3]  the writer intent: while it exists, no new reader is admitted (P20)
+-- KEYS[3]  join: the writer intent, beside which no new reader is admitted (P20); else the lock's tombstone (P6)
 -- KEYS[4]  the lock's register. Left out without fencing
 -- ARGV[1]  owner token     ARGV[2]  TTL in milliseconds
 -- ARGV[3]  'join' to acquire, 'stay' to extend, or 'back' to extend and restore a missing share
@@ -12,9 +12,13 @@
 -- If the owner holds the lock exclusively, it is downgraded to a reader (P19), and other readers may join.
 local call, shared = redis.call, string.rep('0', 40)
 local me, join = ARGV[1], ARGV[3] == 'join'
+local function was_forced()
+  local removed = not join and redis.pcall('GETRANGE', KEYS[3], '0', '-1')
+  return type(removed) == 'string' and string.find(removed, me, 1, true)
+end
 local owner, left = redis.pcall('GETRANGE', KEYS[1], '0', '40'), call('PTTL', KEYS[1])
 if left ~= -2 and owner ~= shared and (join or owner ~= me) then
-  return join and { owner, left } or -1
+  return join and { owner, left } or was_forced() and -2 or -1
 end
 local time = call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -30,6 +34,8 @@ if join and there then
   return { me, left }
 elseif join and KEYS[3] and call('PTTL', KEYS[3]) ~= -2 then
   return { call('GETRANGE', KEYS[3], '0', '40'), call('PTTL', KEYS[3]) }
+elseif not there and was_forced() then
+  return -2
 elseif ARGV[3] == 'stay' and not there then
   return 0
 end

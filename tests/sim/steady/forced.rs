@@ -79,7 +79,7 @@ fn late_key_alone_does_not_undo_a_forced_release() {
     assert_none_survives((Load::Held, 72.0), "young", |_| {});
 }
 
-/// To the holder this looks like a forced release before the late key, but the lock must survive.
+/// Except for the tombstone, this looks like a forced release before the late key, and the lock must survive.
 #[support::tier(standard, "sweeps the second fault")]
 #[test]
 fn evicted_key_beside_a_late_key_costs_no_lock() {
