@@ -160,7 +160,9 @@ fn durable(server: ServerBuilder) -> ServerBuilder {
 impl Fixture {
     /// Redis servers that persist every write, so that they keep their data when they are killed.
     pub fn redis(nodes: usize) -> Fixture {
-        Fixture::Redis(Cluster::with(nodes, |_, server| durable(server)))
+        Fixture::Redis(Cluster::with(nodes, |_, server| {
+            durable(server).untouched()
+        }))
     }
 
     /// A Sentinel service that never fails over. Failovers are tested in `soak::failover`.

@@ -89,7 +89,10 @@ impl Drop for Run {
 fn new_nodes() -> Cluster {
     LazyLock::force(&PROGRAM);
     Cluster::with(5, |_, server| {
-        server.aof(true).args(["--appendfsync", "everysec"])
+        server
+            .untouched()
+            .aof(true)
+            .args(["--appendfsync", "everysec"])
     })
 }
 

@@ -52,9 +52,11 @@ fn is_synced_replica(server: &Server) -> bool {
     reports(server, "master_link_status:up")
 }
 
-/// Options for a server that starts to sync a new replica without the default delay.
+/// Options for a server that starts to sync a new replica without the default delay. It is not flushed, because a
+/// flushed primary does not pass for new.
 fn data_server(base: &ServerBuilder) -> ServerBuilder {
-    base.clone().args(["--repl-diskless-sync-delay", "0"])
+    let server = base.clone().untouched();
+    server.args(["--repl-diskless-sync-delay", "0"])
 }
 
 /// Starts a primary and one replica that is in sync with it.

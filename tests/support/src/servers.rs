@@ -45,6 +45,7 @@ pub struct ServerBuilder {
     program: Option<PathBuf>,
     sentinel: Option<String>,
     tls: bool,
+    is_untouched: bool,
 }
 
 impl ServerBuilder {
@@ -89,6 +90,15 @@ impl ServerBuilder {
         self.tls
     }
 
+    /// Leaves the server as a user's new one would be.
+    ///
+    /// Otherwise it is flushed once when it first starts. Clients do not wait for a flushed server to have run for a
+    /// second, which would add up to minutes over the tests that are not about new servers.
+    pub fn untouched(mut self) -> Self {
+        self.is_untouched = true;
+        self
+    }
+
     /// Sets the public port. By default the server gets a free one.
     pub fn port(mut self, port: u16) -> Self {
         self.port = Some(port);
@@ -117,7 +127,13 @@ impl ServerBuilder {
             };
             let launched = server.launch(&mut server.lock());
             match launched {
-                Ok(()) => return server,
+                Ok(()) => {
+                    if !self.is_untouched && self.sentinel.is_none() {
+                        // A server that refuses, as for lack of a password, only makes its test wait.
+                        _ = server.probe().try_command(&["FLUSHDB"]);
+                    }
+                    return server;
+                }
                 Err(what) => complaint = what,
             }
             if !complaint.contains("Address already in use") {

@@ -54,6 +54,7 @@ pub(super) enum Deployment {
 
 impl Deployment {
     pub(super) fn start(setup: Setup, server: &ServerBuilder) -> Self {
+        let server = &server.clone().untouched();
         let independent =
             |count| Deployment::Independent((0..count).map(|_| server.clone().start()).collect());
         match setup {
