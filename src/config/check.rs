@@ -242,8 +242,8 @@ impl Values {
             // A database or consensus store keeps its locks across a restart and is the only node, so it needs no
             // guard.
             _ if single_store => RestartGuard::Off,
-            // A single server loses its locks in a restart, and `Auto` accepts that. The guard stays on for Sentinel,
-            // where a promoted replica can wait for the old leases to expire.
+            // A single server waits only for one TTL, which limits no lease and needs no agreement between clients.
+            // The full guard stays on for Sentinel.
             RestartGuard::Auto | RestartGuard::TrustAof if matches!(nodes, [only] if only.topology.is_none()) => {
                 RestartGuard::Off
             }
@@ -383,11 +383,19 @@ mod tests {
     }
 
     #[test]
-    fn single_node_has_no_restart_guard_unless_strict() {
-        let one = || Config::new(["redis://a"]);
-        assert_eq!(check(one()).restart_guard, RestartGuard::Off);
-        let strict = one().restart_guard(RestartGuard::Strict);
-        assert_eq!(check(strict).restart_guard, RestartGuard::Strict);
+    fn single_node_waits_one_ttl_unless_strict() {
+        use RestartGuard::{Auto, Strict, TrustAof};
+        let one_ttl = Duration::from_millis(11_100);
+        for (guard, delay, limit) in [
+            (Auto, one_ttl, None),
+            (TrustAof, one_ttl, None),
+            (Strict, secs(62), Some(secs(60))),
+        ] {
+            let settings = check(Config::new(["redis://a"]).restart_guard(guard));
+            assert_eq!(settings.vote_guard(), guard);
+            assert_eq!(settings.vote_delay(), delay);
+            assert_eq!(settings.lease_limit(false), limit);
+        }
     }
 
     #[test]

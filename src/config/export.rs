@@ -67,15 +67,13 @@ impl Config {
         }
         let effective = effective.map_or(Vec::new(), |values| values.rows());
         let mut uncommented = self.clone();
-        // The file must state the values as the user gave them, because the effective `restart_guard` can differ.
         for (index, given) in self.values.rows().iter().enumerate() {
             let (name, value) = (given.name(), given.value());
             if *given.origin() != Origin::Default {
                 Values::default().set(name, value, given.origin())?;
                 text.push_str(&format!("{name} = {value}\n"));
             } else if let Some(effective) = effective.get(index) {
-                let unused = self.unused_value(effective);
-                let default = unused.as_deref().unwrap_or(effective.value());
+                let default = effective.value();
                 // With only a few milliseconds to spare, a rounded value may not fit. Its line is then left out.
                 let mut trial = uncommented.clone();
                 trial.set(name, unquote(default), &Origin::Code)?;

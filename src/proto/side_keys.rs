@@ -1,4 +1,5 @@
-//! The keys that accompany a lock's key: its readers (P18), a writer intent (P20), its tombstone (P6) and its label.
+//! The keys that accompany a lock's key: its readers (P18), a writer intent (P20), its tombstone (P6), its label and its
+//! stand-in.
 
 /// The key of the sorted set of readers.
 pub(crate) fn readers_key(lock_key: &[u8]) -> Vec<u8> {
@@ -26,6 +27,19 @@ pub(crate) fn writer_intent_key(lock_key: &[u8]) -> Vec<u8> {
 /// The key that names the owners whose keys a forced release has deleted.
 pub(crate) fn tombstone_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":forced"].concat()
+}
+
+const STAND_IN_SUFFIX: &[u8] = b":stand-in";
+
+/// The key of the lock that fail-open callers take instead while the nodes have no vote (P10). The key of a user's lock
+/// ends in a brace, so no name leads to this one, and listings pass over it.
+pub(crate) fn stand_in_key(lock_key: &[u8]) -> Vec<u8> {
+    [lock_key, STAND_IN_SUFFIX].concat()
+}
+
+/// Whether `key` is a [`stand_in_key`].
+pub(crate) fn is_stand_in(key: &[u8]) -> bool {
+    key.ends_with(STAND_IN_SUFFIX)
 }
 
 /// Extracts the text from a stored label, `<owner token> <text>`. Returns `None` if the label belongs to another owner.

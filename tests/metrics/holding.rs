@@ -125,3 +125,27 @@ fn only_work_without_its_lock_counts_as_unlocked() {
     block_on(lock.try_run(async |_| ())).unwrap();
     meters.await_value("quorumlock_unlocked_runs_total", 2.0);
 }
+
+/// The events of the stand-in would be recorded before the unlocked run.
+#[test]
+fn stand_in_counts_as_no_lock() {
+    let meters = Meters::start();
+    let (_clock, cluster) = manual_cluster();
+    let one = client(&cluster, |config| config);
+    let guard = block_on(one.lock("first").acquire()).unwrap();
+    cluster.nodes().iter().for_each(|node| node.wipe());
+    block_on(one.lock("second").try_acquire()).unwrap_err();
+    let job = one.lock("job").fail_open();
+    let keys = block_on(job.run(async |_| cluster.node(0).keys())).unwrap();
+    assert!(
+        keys.iter().any(|key| key.ends_with(":stand-in")),
+        "{keys:?}"
+    );
+    meters.await_value("quorumlock_unlocked_runs_total", 1.0);
+    assert_eq!(meters.value("quorumlock_held_locks"), 1.0);
+    assert_eq!(
+        meters.value("quorumlock_acquires_total{outcome=granted}"),
+        1.0
+    );
+    drop(guard);
+}

@@ -27,16 +27,11 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     };
     let rows = rows.iter().map(|row| {
         let (name, value, origin) = (row.name(), escaped(row.value()), row.origin());
-        if let Some(value) = found.config.unused_value(row) {
-            return [
-                name.to_owned(),
-                format!("= {value}"),
-                format!("# {origin}; unused with one node"),
-            ];
-        }
+        let remark = found.config.remark(row).map(|remark| format!("; {remark}"));
         let scheme = row.scheme().map(|scheme| format!(" ({scheme}://)"));
         let value = format!("= {value}{}", scheme.unwrap_or_default());
-        [name.to_owned(), value, format!("# {origin}")]
+        let comment = format!("# {origin}{}", remark.unwrap_or_default());
+        [name.to_owned(), value, comment]
     });
     let fingerprint = found.config.fingerprint()?;
     let text = format!("{text}# fingerprint of the shared settings: {fingerprint}\n");

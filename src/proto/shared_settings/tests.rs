@@ -109,5 +109,5 @@ fn default_guard_of_one_node_is_not_called_off() {
     let mut single = client("b", 0b1);
     single.restart_guard = "off".into();
     let found = client("a", 0b11).disagreements(&views(0b11, &single, 0b1));
-    assert_eq!(found[0].theirs, "unused (one node)");
+    assert_eq!(found[0].theirs, "at most one ttl (one node)");
 }

@@ -1,6 +1,7 @@
 //! Exhaustive checks of the rules. The models of single rules are in `eligibility/tests`, `fence/tests` and
 //! `roster/tests`.
 
+mod empty_restart;
 mod gains;
 mod protocol;
 mod round_gains;

@@ -6,6 +6,7 @@ mod minimum;
 mod outages;
 mod random;
 mod stalls;
+mod stand_in;
 mod turns;
 
 use std::time::Duration;

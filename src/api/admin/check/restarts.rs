@@ -1,6 +1,7 @@
 //! Findings about the effect that restarts of independent nodes would have on locks, with the client's settings.
 
 use super::report::{Finding, NodeReport, Severity};
+use crate::api::admin::text::short;
 use crate::api::core::probe_rule;
 use crate::config::{Settings, show};
 use crate::proto::register::origin_key;
@@ -27,6 +28,27 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
         findings.extend(misplaced_trust(settings, node));
     }
     findings
+}
+
+/// The note on what an outage or a restart of the only node costs.
+pub(super) fn only_node(settings: &Settings, node: Option<&NodeReport>) -> Finding {
+    let delay = short(settings.vote_delay());
+    let has_aof = node.is_some_and(|node| node.aof == Some(true) && !node.has_origin);
+    let mut remedy = "use 3 or 5 independent nodes if that is not enough".to_owned();
+    let effect = match settings.vote_guard() {
+        RestartGuard::Off => "if it comes back without its data, all locks are free".to_owned(),
+        RestartGuard::TrustAof if has_aof => {
+            format!("it does not count for {delay} if it comes back empty")
+        }
+        guard => {
+            if guard == RestartGuard::Auto && has_aof {
+                remedy += ", or set restart_guard to trust-aof to rely on its append-only file";
+            }
+            format!("it does not count for {delay} after a restart")
+        }
+    };
+    let measured = format!("one node: while it is down no lock can be had, and {effect}");
+    Finding::note(measured, remedy)
 }
 
 /// The note of `check --restart` on what a restart costs.
@@ -205,6 +227,28 @@ mod tests {
                 remedy.starts_with(start) && remedy.contains("check --restart"),
                 "{remedy}"
             );
+        }
+    }
+
+    #[test]
+    fn only_node_note_names_its_wait() {
+        use RestartGuard::{Auto, Off, Strict, TrustAof};
+        for (guard, aof, effect, advises_trust) in [
+            (Auto, false, "for 11.1 s after a restart", false),
+            (Auto, true, "for 11.1 s after a restart", true),
+            (TrustAof, true, "for 11.1 s if it comes back empty", false),
+            (TrustAof, false, "for 11.1 s after a restart", false),
+            (Strict, true, "for 62.0 s after a restart", false),
+            (Off, true, "all locks are free", false),
+        ] {
+            let config = Config::new(["redis://a"]).restart_guard(guard);
+            let node = NodeReport {
+                aof: Some(aof),
+                ..NodeReport::default()
+            };
+            let note = only_node(&config.check().unwrap(), Some(&node));
+            assert!(note.measured.ends_with(effect), "{note:?}");
+            assert_eq!(note.remedy.contains("trust-aof"), advises_trust);
         }
     }
 

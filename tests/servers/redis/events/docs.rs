@@ -1,10 +1,9 @@
 //! The documentation agrees with the expectations of the matrix. These tests start no server.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::event::Event;
-use super::expected::{Exception, Expected, HeldLock, NewLocks, expected};
+use super::expected::{Expected, HeldLock, NewLocks, expected};
 use super::setup::Setup;
 
 /// The rows of the table in `docs/stores/replicas.md`, with the set-ups that each stands for.
@@ -58,7 +57,7 @@ fn page(name: &str) -> String {
 fn describe(cell: Option<Expected>) -> String {
     let (held, new) = match cell {
         None => return "–".into(),
-        Some(Expected::Unsafe(_)) => return "**two holders**".into(),
+        Some(Expected::Unsafe) => return "**two holders**".into(),
         Some(Expected::Safe(HeldLock::Kept, NewLocks::GoOn)) => return "no effect".into(),
         Some(Expected::Safe(held, new)) => (held, new),
     };
@@ -133,20 +132,12 @@ fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     }
 }
 
-/// The exceptions to mutual exclusion for which `docs/internals/evidence.md` cites this matrix must be exactly those
-/// that its cells expect, and `docs/guarantees.md` must list them.
+/// The exception to mutual exclusion for which `docs/internals/evidence.md` cites this matrix must be the one that its
+/// cells expect, and `docs/guarantees.md` must list it.
 #[test]
 fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
-    let opening = |exception| match exception {
-        Exception::OnlyAddressForgets => "| The only Redis address",
-        Exception::AllNodesForget => "| All Redis nodes lose their data",
-        Exception::KeysDeleted => "| The keys are deleted",
-    };
-    let needed = all_cells().filter_map(|(_, _, cell)| match cell {
-        Expected::Unsafe(exception) => Some(exception),
-        Expected::Safe(..) => None,
-    });
-    let needed: BTreeSet<_> = needed.collect();
+    const OPENING: &str = "| All Redis nodes lose their data";
+    assert!(all_cells().any(|(_, _, cell)| cell == Expected::Unsafe));
     let evidence = page("internals/evidence.md");
     let (_, shown) = evidence.split_once("| exception | shown by |\n").unwrap();
     let page = page("guarantees.md");
@@ -158,12 +149,11 @@ fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     let citing: Vec<_> = rows
         .filter(|row| row.contains("`tests/servers/redis/events/"))
         .collect();
-    assert_eq!(citing.len(), needed.len(), "{citing:#?}");
-    for exception in needed {
-        let is_listed = citing.iter().any(|row| row.starts_with(opening(exception)));
-        assert!(is_listed, "{exception:?} is missing from {citing:#?}");
-        assert!(section.contains(opening(exception)), "{exception:?}");
-    }
+    assert!(
+        matches!(citing[..], [row] if row.starts_with(OPENING)),
+        "{citing:#?}"
+    );
+    assert!(section.contains(OPENING));
 }
 
 #[test]

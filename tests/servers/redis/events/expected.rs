@@ -13,9 +13,9 @@ use super::setup::Setup;
 pub(super) enum Expected {
     /// There is never a second holder.
     Safe(HeldLock, NewLocks),
-    /// There may be a second holder, depending on which client reaches the server first. New locks must become
+    /// All nodes are flushed, so there is a second holder if a new client reaches them first. New locks must become
     /// available again.
-    Unsafe(Exception),
+    Unsafe,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,14 +36,6 @@ pub(super) enum NewLocks {
     Stop,
 }
 
-/// An exception to mutual exclusion in `docs/guarantees.md`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Exception {
-    OnlyAddressForgets,
-    AllNodesForget,
-    KeysDeleted,
-}
-
 /// The expected outcome of `event` in `setup`, or `None` if that event cannot happen in that set-up.
 pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
     use Event::*;
@@ -60,17 +52,16 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
         (ThreeServers | FiveServers, WritableReplica) => no_effect,
         (ThreeServers | FiveServers, AllInTurnTrusted | AllAtOnceTrusted) => no_effect,
         (ThreeServers | FiveServers, AllInTurn | AllAtOnce | AllInTurnEmpty) => Safe(Kept, Pause),
-        (ThreeServers | FiveServers, AllAtOnceEmpty) => Unsafe(Exception::AllNodesForget),
+        (ThreeServers | FiveServers, AllAtOnceEmpty) => Safe(Kept, Pause),
 
-        (OneServer | OneAddress, RestartWithAof) => no_effect,
-        (OneServer | OneAddress, RestartEmpty) => Unsafe(Exception::OnlyAddressForgets),
+        (OneServer | OneAddress, RestartWithAof | RestartEmpty) => Safe(Kept, Pause),
         (OneServer, Crash) => Safe(Lost, Stop),
-        (OneAddress, PlannedFailover | Crash | AddressLags | OldFailover) => no_effect,
-        (OneAddress, LossyFailover) => Unsafe(Exception::OnlyAddressForgets),
+        (OneAddress, PlannedFailover | Crash | LossyFailover) => Safe(Kept, Pause),
+        (OneAddress, AddressLags | OldFailover) => Safe(Kept, Pause),
         // Clients that are already connected to the primary keep using it, but new clients reach only the replica
         // (P31).
         (OneAddress, WritableReplica) => Safe(Kept, Stop),
-        (OneServer | OneAddress, FlushAll) => Unsafe(Exception::KeysDeleted),
+        (OneServer | OneAddress, FlushAll) => Unsafe,
 
         (Sentinel | OneShard, RestartWithAof | PlannedFailover) => Safe(Kept, Pause),
         // The holder's next extension restores its key. That extension counts, although the server may not grant new

@@ -4,6 +4,7 @@
 mod certificates;
 mod credentials;
 mod data_loss;
+mod emptied;
 mod errors;
 mod faults;
 mod half_open;

@@ -223,7 +223,7 @@ impl Judge<'_> {
         let End::Detached { valid_until } = hold.end else {
             unreachable!("a ticket comes from a detached hold");
         };
-        // stores/redis.md#server-settings: Nodes that are emptied in turn also lose tickets
+        // stores/redis.md#server-settings: emptied nodes lose tickets
         let emptied = |node, since| {
             let losses = self
                 .restarts(node)

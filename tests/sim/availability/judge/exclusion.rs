@@ -63,7 +63,7 @@ impl Judge<'_> {
 
     /// Whether a client may have taken the nodes for a new set or a new majority, so recently that they would otherwise
     /// have no vote `now`.
-    /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and a new client reaches them first
+    /// guarantees.md#redis-and-valkey: All Redis nodes lose their data, and a new client comes
     fn looked_new(&self, now: Duration) -> bool {
         let (settings, nodes) = (self.settings, self.settings.nodes);
         let founds = |process: ProcessId| {
@@ -98,6 +98,17 @@ impl Judge<'_> {
             old.iter().all(was_missed) && (is_new_set || is_new_majority())
         };
         settings.guard != RestartGuard::Strict && self.processes().into_iter().any(founds)
+    }
+
+    /// Whether a majority has lost the key of `hold`, and a client that did not know those nodes can have come first.
+    /// guarantees.md#when-a-call-fails-or-a-lock-is-lost: lost on nodes that a new client then used
+    pub(super) fn was_exposed(&self, hold: &Hold) -> bool {
+        self.on_majority(|node| {
+            self.losses(node).any(|loss| {
+                hold.period.contains(&loss.down.start)
+                    && self.was_met_by_newcomer(loss, &hold.period)
+            })
+        })
     }
 
     /// Whether the first client on the empty server can have been one that did not know the node.

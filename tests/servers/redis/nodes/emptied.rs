@@ -1,0 +1,93 @@
+//! All servers lose their data, on each kind of set-up and with the default guard.
+
+use std::time::{Duration, Instant};
+
+use quorumlock::{Client, Config, ExtendError, Loss};
+
+use support::helpers::{MS, block_on, open};
+use support::{Cluster, SentinelService, Server, ShardedCluster};
+
+/// A failure-detection timeout that never ends a test's primary.
+const NEVER: Duration = Duration::from_secs(600);
+
+fn client(urls: &[String]) -> Client {
+    let config = Config::new(urls.to_vec()).node_timeout(2_000 * MS);
+    open(config.auto_extend(false).ttl(60_000 * MS))
+}
+
+/// Flushes the primaries among `servers`. A replica refuses, and follows its primary.
+fn flush<'a>(servers: impl IntoIterator<Item = &'a Server>) {
+    for server in servers {
+        server.patient_probe().command(&["FLUSHALL"]);
+    }
+}
+
+/// Running clients get no lock after the flush, the holder keeps its own, and a fail-open job runs on one host.
+fn running_clients_stay_apart<'a>(urls: &[String], servers: impl IntoIterator<Item = &'a Server>) {
+    let hosts = [(); 3].map(|()| client(urls));
+    for host in &hosts {
+        drop(block_on(host.lock("first").wait(60_000 * MS).acquire()).unwrap());
+    }
+    let guard = block_on(hosts[0].lock("held").acquire()).unwrap();
+    flush(servers);
+    for host in &hosts[1..] {
+        block_on(host.lock("held").try_acquire()).unwrap_err();
+    }
+    let runs = hosts[1..].iter().map(|host| {
+        let job = host.lock("job").at_least(30_000 * MS).fail_open();
+        block_on(job.try_run(async |held| held.is_some())).unwrap()
+    });
+    assert_eq!(Vec::from_iter(runs), [Some(false), None]);
+    assert!(block_on(hosts[1].list("job")).locks.is_empty());
+    // The first extension finds the loss of data, and the repair follows it.
+    let extends = || block_on(guard.extend()).is_ok();
+    assert!(support::eventually(20_000 * MS, extends), "{guard:?}");
+}
+
+#[test]
+fn running_clients_stay_apart_on_independent_nodes() {
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(nodes);
+        running_clients_stay_apart(&cluster.urls(), cluster.iter());
+    }
+}
+
+#[test]
+fn running_clients_stay_apart_on_sentinel() {
+    let service = SentinelService::start(&Server::builder(), NEVER);
+    running_clients_stay_apart(&[service.url()], &service.servers);
+}
+
+#[test]
+fn running_clients_stay_apart_on_a_cluster() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
+    running_clients_stay_apart(&[cluster.url()], &cluster.servers);
+}
+
+#[test]
+fn holder_is_told_of_a_new_client() {
+    for nodes in [1, 5] {
+        let cluster = Cluster::start(nodes);
+        let guard = block_on(client(&cluster.urls()).lock("job").acquire()).unwrap();
+        flush(cluster.iter());
+        let rival = block_on(client(&cluster.urls()).lock("job").acquire()).unwrap();
+        block_on(rival.release()).unwrap();
+        let is_told = || {
+            matches!(
+                block_on(guard.extend()),
+                Err(ExtendError::Lost(Loss::Deleted))
+            )
+        };
+        assert!(support::eventually(20_000 * MS, is_told), "{guard:?}");
+    }
+}
+
+#[test]
+fn first_try_succeeds_once_new_servers_are_a_second_old() {
+    for nodes in [1, 3] {
+        let started = Instant::now();
+        let cluster = Cluster::with(nodes, |_, server| server.untouched());
+        let guard = block_on(client(&cluster.urls()).lock("job").try_acquire());
+        assert!(guard.unwrap().is_held() && started.elapsed() >= 1_000 * MS);
+    }
+}

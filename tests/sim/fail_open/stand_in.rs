@@ -1,0 +1,112 @@
+//! While the nodes answer but have no vote, fail-open callers of different clients still exclude each other.
+
+use quorumlock::testing::world::World;
+
+use super::{Process, TTL, assert_in_order, done, start};
+use crate::common::{JOB, acquire, connected, finish, ms, run, world};
+
+fn hosts(world: &World) -> [Process; 4] {
+    [(); 4].map(|()| connected(world, world.cluster().config()))
+}
+
+fn restart_all(world: &World) {
+    (0..world.nodes()).for_each(|node| world.server(node).restart_empty());
+    run(world, ms(600));
+}
+
+#[test]
+fn periodic_job_runs_once_in_each_period() {
+    for nodes in [1, 3] {
+        let world = world(nodes);
+        let hosts = hosts(&world);
+        restart_all(&world);
+        for period in 0..9 {
+            let calls = hosts.each_ref().map(|(process, client)| {
+                let lock = client.lock(JOB).at_least(ms(900)).fail_open();
+                world.spawn(*process, lock.try_run(async |held| held.is_some()))
+            });
+            run(&world, ms(1_000));
+            let runs = calls
+                .iter()
+                .filter_map(|call| call.take().unwrap().unwrap());
+            assert_eq!(Vec::from_iter(runs), [false], "{nodes} nodes, {period}");
+        }
+    }
+}
+
+/// The work takes longer than a caller waits for the stand-in at a time.
+#[test]
+fn waiting_callers_work_in_turn() {
+    let world = world(3);
+    let hosts = hosts(&world);
+    restart_all(&world);
+    let both = hosts.iter().chain(&hosts);
+    let calls = Vec::from_iter(both.map(|who| start(&world, who, &who.1.lock(JOB), ms(1_500))));
+    let mut runs = Vec::from_iter(calls.iter().map(|call| done(&world, call)));
+    runs.sort_by_key(|run| run.began);
+    assert_in_order(&runs);
+    assert!(runs.iter().all(|run| !run.is_locked));
+}
+
+#[test]
+fn caller_waits_for_a_holder_that_has_restored_its_key() {
+    let world = world(3);
+    let [holder, other, ..] = hosts(&world);
+    let guard = acquire(&world, &holder);
+    restart_all(&world);
+    let call = start(&world, &other, &other.1.lock(JOB), ms(1));
+    run(&world, TTL);
+    assert!(guard.is_held() && !call.has_ended());
+    drop(guard);
+    assert!(!finish(&world, &call, ms(600)).unwrap().is_locked);
+}
+
+/// If the caller took the lock's own key, the holder would find it taken.
+#[test]
+fn stand_in_leaves_the_key_to_a_late_holder() {
+    let world = world(3);
+    let [holder, other, ..] = hosts(&world);
+    let guard = acquire(&world, &holder);
+    world.freeze(holder.0, ms(2_000));
+    restart_all(&world);
+    let call = start(&world, &other, &other.1.lock(JOB), TTL);
+    assert!(!done(&world, &call).is_locked);
+    assert!(guard.is_held());
+}
+
+#[test]
+fn stand_in_is_not_listed() {
+    let world = world(3);
+    let [worker, (process, operator), ..] = hosts(&world);
+    restart_all(&world);
+    let _call = start(&world, &worker, &worker.1.lock(JOB), 9 * TTL);
+    run(&world, 7 * TTL);
+    let listing = world.spawn(process, async move { operator.list("").await });
+    let listing = finish(&world, &listing, ms(100));
+    assert!(listing.locks.is_empty(), "{listing:?}");
+}
+
+#[test]
+fn waiting_caller_goes_on_when_the_nodes_fail() {
+    let world = world(3);
+    let [first, second, ..] = hosts(&world);
+    restart_all(&world);
+    let _working = start(&world, &first, &first.1.lock(JOB), 3 * TTL);
+    run(&world, ms(100));
+    let call = start(&world, &second, &second.1.lock(JOB), ms(1));
+    run(&world, ms(2_500));
+    assert!(!call.has_ended());
+    (0..2).for_each(|node| world.server(node).kill());
+    assert!(!finish(&world, &call, ms(1_100)).unwrap().is_locked);
+}
+
+#[test]
+fn waiting_caller_takes_the_lock_when_the_votes_return() {
+    let world = world(1);
+    let [first, second, ..] = hosts(&world);
+    restart_all(&world);
+    let _working = start(&world, &first, &first.1.lock(JOB), 3 * TTL);
+    run(&world, ms(100));
+    let call = start(&world, &second, &second.1.lock(JOB), ms(1));
+    assert!(finish(&world, &call, TTL + ms(2_000)).unwrap().is_locked);
+}
