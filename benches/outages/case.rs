@@ -218,19 +218,20 @@ impl Case {
         self.faulty > self.nodes / 2 && !self.fault.moves_clocks()
     }
 
-    /// Whether a single address is all that a client knows, so that the restart guard does not apply.
-    pub fn is_unguarded(&self) -> bool {
+    /// Whether a single address is all that a client knows, so that the restart guard waits only for one TTL.
+    pub fn has_one_address(&self) -> bool {
         self.nodes == 1 && !self.route.has_witnesses()
     }
 
-    /// The seconds from the repair until a majority has votes: `restart_delay`, and one second because a server reports
-    /// its uptime in whole seconds.
+    /// The seconds from the repair until a majority has votes: the restart guard's wait, and one second because a
+    /// server reports its uptime in whole seconds.
     pub fn wait_for_votes(&self) -> f64 {
         let is_replaced = self.fault.restarts() || self.fault.needs_replica();
         match self.setting {
-            _ if !is_replaced || !self.stops_majority() || self.is_unguarded() => 0.0,
+            _ if !is_replaced || !self.stops_majority() => 0.0,
             Setting::Off => 0.0,
             Setting::TrustAof if self.fault.needs_aof() => 0.0,
+            _ if self.has_one_address() => 12.1,
             Setting::MaxTtl => 13.0,
             Setting::Default | Setting::TrustAof => 63.0,
         }

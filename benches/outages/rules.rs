@@ -12,12 +12,6 @@ pub const SURVIVABLE: f64 = 5.5;
 const RECOVERY: f64 = 3.0;
 /// No connection breaks when an address moves late, so a client needs a probe to notice, and then restores its keys.
 const LATE_ADDRESS_RECOVERY: f64 = 5.0;
-/// The longest time between two probes of a client that expects its address to move: 3 s, and 2.5 % of jitter. See
-/// `src/connection/probes.rs`.
-const PROBE_INTERVAL: f64 = 3.075;
-/// How long a waiter that finds a new server leaves the lock to its holder: 2 s and `node_timeout`. See
-/// `src/engine/lock/restart.rs`.
-const HOLDERS_PAUSE: f64 = 2.5;
 /// Half of `node_timeout`. A faster answer has not waited for a silent node.
 pub const PROMPT: f64 = 0.25;
 /// How long clients go on after a voting majority is back. A key that was left behind expires within that time.
@@ -116,13 +110,11 @@ struct Judge<'a> {
 
 impl Judge<'_> {
     fn exclusion(&mut self) {
-        let is_unguarded = self.case.is_unguarded()
-            && (self.case.fault.loses_data() || self.case.fault.needs_replica());
+        if self.case.setting == Setting::Off && self.case.fault.loses_data() {
+            return;
+        }
         for hold in self.history.second_holders() {
-            let is_accepted = self.case.setting == Setting::Off && self.case.fault.loses_data();
-            if !(is_accepted || is_unguarded && self.timeline.is_troubled(hold.start)) {
-                self.report_hold("rule 0, a second holder", hold, hold.start);
-            }
+            self.report_hold("rule 0, a second holder", hold, hold.start);
         }
     }
 
@@ -194,24 +186,10 @@ impl Judge<'_> {
 
     /// Whether the call took longer than a recovery may. A waiter also has to let the others take their turns.
     fn is_blocked(&self, call: &Call) -> bool {
-        let (due, turns) = if call.kind == Kind::Wait {
-            (self.due_for_waiters(), TURNS)
-        } else {
-            (self.timeline.due, 0.0)
-        };
+        let turns = if call.kind == Kind::Wait { TURNS } else { 0.0 };
         let met_outage = self.case.stops_majority() && call.end > self.timeline.fault.start;
-        let due = if met_outage { due } else { 0.0 };
+        let due = if met_outage { self.timeline.due } else { 0.0 };
         call.end > due.max(call.start + RECOVERY) + turns
-    }
-
-    /// When waiters must be served again. After a late address, a waiter needs a probe to find the new server, and then
-    /// pauses for the holder. A timer may also be late by [`PROMPT`] before the machine counts as busy.
-    fn due_for_waiters(&self) -> f64 {
-        if self.case.fault == Fault::LateAddress {
-            self.timeline.fault.end + PROBE_INTERVAL + HOLDERS_PAUSE + PROMPT
-        } else {
-            self.timeline.due
-        }
     }
 
     /// Whether a lock was refused although its holder had lost it, and had had the time to remove its keys.
@@ -301,7 +279,11 @@ mod tests {
         assert_eq!(fails("loss-1of3", 12.0), ["rule 1, a failed call"]);
         for (name, due) in [
             ("loss-2of3", 18.0),
-            ("restart-1of1", 18.0),
+            ("restart-1of1", 30.1),
+            ("wipe-1of1", 30.1),
+            ("failover-1of1", 30.1),
+            ("lateaddress", 32.1),
+            ("hang-1of1", 18.0),
             ("restart-2of3", 81.0),
             ("restart-3of3-direct-tls-short-trustaof", 18.0),
             ("wipe-2of3-direct-plain-blip-trustaof", 81.0),
@@ -323,13 +305,12 @@ mod tests {
         );
     }
 
-    /// By design, the last of three waiters can get the lock 5.875 s after the address has moved.
     #[test]
-    fn late_address_gives_only_waiters_more_time() {
+    fn waiters_get_time_for_their_turns() {
         for (name, kind, limit) in [
-            ("lateaddress", Kind::Wait, 21.125),
-            ("lateaddress", Kind::Try, 20.0),
-            ("failover-1of1", Kind::Wait, 18.3),
+            ("lateaddress", Kind::Wait, 32.4),
+            ("lateaddress", Kind::Try, 32.1),
+            ("failover-1of1", Kind::Wait, 30.4),
         ] {
             let ends = |at| broken(name, vec![call(kind, 14.0..at, Outcome::Done)], vec![]);
             assert!(ends(limit - 0.01).is_empty(), "{name}, {kind:?}");
@@ -339,20 +320,6 @@ mod tests {
                 "{name}, {kind:?}"
             );
         }
-    }
-
-    #[test]
-    fn waiters_limit_excuses_no_second_holder_or_failure() {
-        let breaks = |at| {
-            let failed = call(Kind::Wait, at..at, Outcome::Failed(String::new()));
-            let holds = vec![hold(1.0..29.0, None), hold(at..at, None)];
-            broken("lateaddress", vec![failed], holds)
-        };
-        assert!(breaks(19.99).is_empty());
-        assert_eq!(
-            breaks(20.01),
-            ["rule 0, a second holder", "rule 3, a failed call"]
-        );
     }
 
     #[test]
@@ -409,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn second_holder_needs_an_unguarded_node() {
+    fn outage_excuses_no_second_holder() {
         let granted = |name, at| {
             broken(
                 name,
@@ -417,10 +384,14 @@ mod tests {
                 vec![hold(1.0..29.0, None), hold(at..at, None)],
             )
         };
-        assert!(granted("wipe-1of1", 16.0).is_empty());
-        assert_eq!(granted("wipe-1of1", 19.0), ["rule 0, a second holder"]);
-        for guarded in ["wipe-2of3", "switchover-1of1-sentinel"] {
-            assert_eq!(granted(guarded, 16.0), ["rule 0, a second holder"]);
+        for name in [
+            "wipe-1of1",
+            "failover-1of1",
+            "lateaddress",
+            "wipe-2of3",
+            "switchover-1of1-sentinel",
+        ] {
+            assert_eq!(granted(name, 16.0), ["rule 0, a second holder"], "{name}");
         }
     }
 }

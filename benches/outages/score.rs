@@ -120,6 +120,16 @@ impl Score {
         worse
     }
 
+    /// The figures that break rule 5. Where the only node restarts or is replaced, the wait for its vote is an accepted
+    /// price, which rule 3 limits.
+    pub fn regressions(&self, released: &Self, case: &Case) -> Vec<String> {
+        let mut allowed = *released;
+        if case.has_one_address() && case.wait_for_votes() > 0.0 {
+            (allowed.failed_calls, allowed.recovery) = (self.failed_calls, self.recovery);
+        }
+        self.worse_than(&allowed, case)
+    }
+
     pub fn excess_connections(&self, released: &Self, case: &Case) -> Option<String> {
         let (ours, theirs) = (self.connections?, released.connections?);
         let tolerance = if case.fault == Fault::Healthy {
@@ -129,5 +139,26 @@ impl Score {
             theirs / 4 + CLIENTS * case.faulty * (case.seconds / 2.0).ceil() as usize
         };
         (ours > theirs + tolerance).then(|| format!("{ours} connections against {theirs}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_wait_of_one_node_is_no_regression() {
+        let today = Score {
+            failed_calls: 200,
+            recovery: 11.0,
+            lost_locks: 2,
+            ..Score::default()
+        };
+        let cases = crate::case::all(1);
+        for (name, figures) in [("wipe-1of1", 1), ("hang-1of1", 3), ("wipe-2of3", 3)] {
+            let case = cases.iter().find(|case| case.name.starts_with(name));
+            let regressions = today.regressions(&Score::default(), case.unwrap());
+            assert_eq!(regressions.len(), figures, "{name}: {regressions:?}");
+        }
     }
 }

@@ -112,7 +112,7 @@ pub fn run(case: &Case, overrides: &[(String, String)]) -> Verdict {
     if let [Some(today), Some(released), _] = verdict.scores {
         let connections = today.excess_connections(&released, case);
         for figure in today
-            .worse_than(&released, case)
+            .regressions(&released, case)
             .into_iter()
             .chain(connections)
         {
