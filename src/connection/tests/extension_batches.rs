@@ -13,13 +13,18 @@ fn extend_as(bench: &mut Bench, id: RequestId, name: &str, ttl_millis: u64) {
     bench.ask(id, extension);
 }
 
-/// Takes the outgoing commands, and returns the keys of each script call.
+/// Takes the outgoing commands, and returns the keys of each script call, except for tombstones.
 fn calls(bench: &mut Bench) -> Vec<String> {
     let calls = bench
         .words()
         .into_iter()
         .filter(|words| words[0].starts_with("EVAL"));
-    let keys = |words: Vec<String>| words[3..][..words[2].parse().unwrap()].join(" ");
+    let keys = |words: Vec<String>| {
+        let count: usize = words[2].parse().unwrap();
+        let mut keys = words[3..][..count].to_vec();
+        keys.retain(|key| !key.ends_with(":forced"));
+        keys.join(" ")
+    };
     calls.map(keys).collect()
 }
 
