@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::transport::{NodeTransport, Peer};
 use crate::clock::Clock;
 use crate::connection::{Connection, Settings};
-use crate::net::attempts::{DialAttempts, Lookups, spawn};
+use crate::net::attempts::{DialAttempts, spawn};
 use crate::proto::Event;
 use crate::store::StoreKind;
 
@@ -73,6 +73,17 @@ impl Survey {
         servers.await.unwrap_or_default()
     }
 
+    /// The futures that each identify the server at one of `addresses`.
+    pub(super) fn identify_each(
+        &self,
+        addresses: &[SocketAddr],
+    ) -> impl Iterator<Item = BoxFuture<'static, Option<(Arc<str>, SocketAddr)>>> {
+        addresses.iter().take(MAX_ADDRESSES).map(|&address| {
+            let (survey, attempts) = (self.clone(), DialAttempts::pinned(Some(address)));
+            async move { Some((survey.identify(attempts).await?, address)) }.boxed()
+        })
+    }
+
     /// Makes one connection for each of `addresses`. `None` stands for whichever address the name leads to.
     async fn compare(self, addresses: Vec<Option<SocketAddr>>) -> Servers {
         let addresses = addresses.into_iter().take(MAX_ADDRESSES);
@@ -111,43 +122,5 @@ impl Survey {
         identity
             .run_id
             .or((!identity.is_provisional).then_some(identity.marker))
-    }
-}
-
-/// Surveys a node of a running client whenever the addresses of its name change.
-pub(super) struct Monitor {
-    survey: Survey,
-    lookups: Arc<Lookups>,
-    running: Option<BoxFuture<'static, Servers>>,
-}
-
-impl Monitor {
-    pub(super) fn new(survey: Survey, lookups: Arc<Lookups>) -> Self {
-        Monitor {
-            survey,
-            lookups,
-            running: None,
-        }
-    }
-
-    /// Returns `true` when a survey has found several servers.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> bool {
-        if let Some(addresses) = self.lookups.take_changed() {
-            // One address of each IP version is the usual form of one host.
-            let version_4 = addresses.iter().filter(|address| address.is_ipv4()).count();
-            if version_4.max(addresses.len() - version_4) > 1 {
-                let addresses = addresses.into_iter().map(Some).collect();
-                self.running = Some(self.survey.clone().compare(addresses).boxed());
-            }
-        }
-        let Some(Poll::Ready(servers)) = self
-            .running
-            .as_mut()
-            .map(|survey| survey.poll_unpin(context))
-        else {
-            return false;
-        };
-        self.running = None;
-        servers.len() > 1
     }
 }

@@ -2,14 +2,16 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::Context;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 
 use super::link::{Link, State};
+use super::monitor::Monitor;
+use super::survey::Survey;
 use crate::clock::Instant;
-use crate::connection::{Connection, SocketId};
+use crate::connection::{Connection, Settings, SocketId};
 use crate::net::attempts::{DialAttempts, Lookups};
 use crate::net::dial::{Endpoint, Target, dial};
 use crate::net::discovery::Discovery;
@@ -41,6 +43,9 @@ pub(super) struct NodeTransport {
     known_moves: usize,
     /// Whether a connection has ended since [`NodeTransport::take_lost_primary`] was last called.
     ended: bool,
+    monitor: Option<Monitor>,
+    /// Whether new connections wait for the monitor.
+    is_comparing: bool,
 }
 
 impl NodeTransport {
@@ -52,6 +57,17 @@ impl NodeTransport {
             address: None,
             known_moves: 0,
             ended: false,
+            monitor: None,
+            is_comparing: false,
+        }
+    }
+
+    /// The transport of a client's node, which refuses a name that leads to several servers.
+    pub(super) fn monitored(node: (Peer, Settings)) -> Self {
+        let transport = NodeTransport::new(node.0.clone(), Arc::default());
+        NodeTransport {
+            monitor: Survey::of(node).map(Monitor::new),
+            ..transport
         }
     }
 
@@ -62,8 +78,26 @@ impl NodeTransport {
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
+        if let Some(monitor) = &mut self.monitor {
+            let verdict = monitor.poll(
+                self.attempts.lookups(),
+                !self.links.is_empty(),
+                now,
+                context,
+            );
+            self.is_comparing = verdict.is_pending();
+            if let Poll::Ready(Err(fault)) = verdict {
+                for link in &self.links {
+                    node.disconnected(link.id, fault.clone(), now);
+                }
+                return false;
+            }
+        }
         let mut more = false;
         for link in &mut self.links {
+            if self.is_comparing && node.socket() != Some(link.id) {
+                continue;
+            }
             match link.receive(node, now, context) {
                 Ok(has_more) => more |= has_more,
                 Err(fault) => node.disconnected(link.id, fault, now),
@@ -102,7 +136,11 @@ impl NodeTransport {
         while let Some(id) = self.undialled(node) {
             let (within, is_routine) = (node.connect_timeout(), node.is_routine_probe(id));
             let moves = self.attempts.lookups().moves();
-            match self.connect(node.primary(), within, is_routine) {
+            let refusal = self
+                .monitor
+                .as_ref()
+                .and_then(|monitor| monitor.refusal(now));
+            match refusal.map_or_else(|| self.connect(node.primary(), within, is_routine), Err) {
                 Ok(state) => self.links.push(Link::new(id, state, moves, within, now)),
                 Err(fault) => node.disconnected(id, fault, now),
             }
@@ -154,7 +192,8 @@ impl NodeTransport {
 
     /// When [`NodeTransport::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
-        self.links.iter().filter_map(Link::next_timeout).min()
+        let due = self.links.iter().filter_map(Link::next_timeout).min();
+        due.filter(|_| !self.is_comparing)
     }
 }
 

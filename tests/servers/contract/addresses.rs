@@ -18,6 +18,9 @@ const ADDRESSES: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
 /// The name of a lock that the client process keeps until it is lost.
 const KEPT: &str = "kept";
 
+/// The name of a lock for which the client process waits only briefly.
+const TRIED: &str = "tried";
+
 /// A client process that resolves `store.test` to two addresses, and the forwarders that listen on them.
 struct NamedStore {
     client: Child,
@@ -103,11 +106,14 @@ impl NamedStore {
         std::fs::write(self.hosts.path(), format!("{address} store.test\n")).expect("written");
     }
 
-    /// Makes the client process take a lock.
-    fn assert_serves(&mut self, name: &str) {
+    /// Makes the client process take a lock, and returns what it says.
+    fn take(&mut self, name: &str) -> String {
         writeln!(self.client.stdin.as_mut().expect("a pipe"), "{name}").expect("it runs");
-        let line = self.lines.next().expect("a line").expect("text");
-        assert_eq!(line, "served", "{name}");
+        self.lines.next().expect("a line").expect("text")
+    }
+
+    fn assert_serves(&mut self, name: &str) {
+        assert_eq!(self.take(name), "served", "{name}");
     }
 }
 
@@ -123,7 +129,9 @@ impl Drop for NamedStore {
 fn child_process_takes_each_lock_named_on_stdin() {
     let client = open(patient(told_urls(), 4 * TTL));
     for name in io::stdin().lines().map_while(Result::ok) {
-        let lock = client.lock(&name).wait(60 * TTL);
+        let lock = client
+            .lock(&name)
+            .wait(if name == TRIED { 2 * TTL } else { 60 * TTL });
         if name == KEPT {
             return block_on(async {
                 let guard = lock.acquire().await.expect("a free lock");
@@ -188,6 +196,21 @@ fn client_skips_a_postgres_standby_among_the_addresses_of_a_host() {
     standby.pause();
     let mut store = start();
     store.assert_serves("beside a standby that hangs");
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn host_with_two_postgres_primaries_grants_nothing() {
+    let servers = [(); 2].map(|()| support::Postgres::start());
+    let sockets = servers.each_ref().map(|server| {
+        server.psql(quorumlock::POSTGRES_TABLE);
+        format!("{}/.s.PGSQL.5432", server.dir().display())
+    });
+    let error = NamedStore::start("postgres://postgres@HOST/postgres", sockets).take(TRIED);
+    assert!(
+        error.contains("independent servers at 127.0.0.2"),
+        "{error}"
+    );
 }
 
 /// The old server keeps running. The holder must notice the rival on the new one.

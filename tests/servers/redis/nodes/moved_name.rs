@@ -56,37 +56,77 @@ fn slow_lookup_is_named_and_skips_no_work() {
     });
 }
 
-/// A name gains a second server, which becomes its first address. The holder stays, and `check` objects.
+/// Lets `node.example` resolve to one address for each of `ports`. Returns the addresses of the name.
+fn name_of(ports: &[u16]) -> Arc<Mutex<Vec<Ipv4Addr>>> {
+    let forward = |(last, port): (u8, &u16)| {
+        let ip = Ipv4Addr::new(127, 0, 0, last);
+        balance(TcpListener::bind((ip, 6379)).unwrap(), vec![*port]);
+        ip
+    };
+    let addresses = Arc::new(Mutex::new((2..).zip(ports).map(forward).collect()));
+    serve_names(Arc::clone(&addresses), Duration::ZERO);
+    addresses
+}
+
+const TWO_SERVERS: &str = "independent servers at 127.0.0.2:6379, 127.0.0.3:6379";
+
 #[test]
-fn name_with_two_servers_is_reported() {
-    let name = "redis::nodes::moved_name::name_with_two_servers_is_reported";
+fn name_with_two_servers_grants_nothing_until_it_has_one() {
+    let name = "redis::nodes::moved_name::name_with_two_servers_grants_nothing_until_it_has_one";
     in_a_network_of_its_own(name, || {
-        let (cluster, ips) = (
-            support::Cluster::start(2),
-            [3, 2].map(|last| Ipv4Addr::new(127, 0, 0, last)),
-        );
-        for (ip, port) in ips.into_iter().zip(cluster.ports()) {
-            balance(TcpListener::bind((ip, 6379)).unwrap(), vec![port]);
-        }
-        let addresses = Arc::new(Mutex::new(vec![ips[0]]));
-        serve_names(Arc::clone(&addresses), Duration::ZERO);
-        let client = client(
-            settings(["redis://node.example"])
-                .node_timeout(1000 * MS)
-                .ttl(2900 * MS)
-                .max_ttl(2900 * MS),
-        );
-        let guard = block_on(client.lock("job").acquire()).unwrap();
-        addresses.lock().unwrap().insert(0, ips[1]);
-        std::thread::sleep(2100 * MS);
-        block_on(guard.extend()).unwrap();
+        let cluster = support::Cluster::start(2);
+        let addresses = name_of(&cluster.ports());
+        let client = client(settings(["redis://node.example"]).node_timeout(2000 * MS));
+        let error = block_on(client.lock("job").try_acquire()).unwrap_err();
+        assert!(error.to_string().contains(TWO_SERVERS), "{error}");
         let report = block_on(client.check());
-        let is_found = report
-            .findings
-            .iter()
-            .any(|finding| finding.measured.contains("127.0.0.2:6379, 127.0.0.3:6379"));
-        assert!(is_found && !report.good, "{report}");
-        assert_eq!(support::nodes::stored(&cluster.probe(), "job"), 1);
+        assert!(
+            !report.good && report.to_string().contains(TWO_SERVERS),
+            "{report}"
+        );
+        addresses.lock().unwrap().pop();
+        assert!(block_on(client.lock("job").wait(30_000 * MS).acquire()).is_ok());
+    });
+}
+
+#[test]
+fn running_client_leaves_a_name_that_gains_a_server() {
+    let name = "redis::nodes::moved_name::running_client_leaves_a_name_that_gains_a_server";
+    in_a_network_of_its_own(name, || {
+        let cluster = support::Cluster::start(2);
+        let addresses = name_of(&cluster.ports());
+        let second = addresses.lock().unwrap().pop().unwrap();
+        let config = settings(["redis://node.example"]).node_timeout(1000 * MS);
+        let client = client(config.ttl(2900 * MS).max_ttl(2900 * MS));
+        let guard = block_on(client.lock("job").acquire()).unwrap();
+        addresses.lock().unwrap().insert(0, second);
+        assert!(support::eventually(20_000 * MS, || !guard.is_held()));
+        let error = block_on(client.lock("other").try_acquire()).unwrap_err();
+        assert!(error.to_string().contains(TWO_SERVERS), "{error}");
+    });
+}
+
+/// Two addresses lead to one server, one to a server that hangs, and one to a replica.
+#[test]
+fn other_addresses_without_a_second_primary_are_harmless() {
+    let name = "redis::nodes::moved_name::other_addresses_without_a_second_primary_are_harmless";
+    in_a_network_of_its_own(name, || {
+        let (server, replica) = (Server::start(), Server::start());
+        replica
+            .probe()
+            .command(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        name_of(&[
+            server.port(),
+            server.port(),
+            silent.local_addr().unwrap().port(),
+            replica.port(),
+        ]);
+        // A try fails after 2 s, which is also when the comparison gives the silent address up.
+        let client = client(settings(["redis://node.example"]).node_timeout(1000 * MS));
+        let guard = block_on(client.lock("job").try_acquire()).unwrap();
+        std::thread::sleep(2500 * MS);
+        block_on(guard.extend()).unwrap();
     });
 }
 
