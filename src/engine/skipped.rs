@@ -75,3 +75,19 @@ impl SkippedLeases {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nothing takes turns from a queue in which no lease waits, so ended leases would stay in it.
+    #[test]
+    fn queue_is_emptied_when_its_last_lease_ends() {
+        let (mut skipped, now) = (SkippedLeases::new(1), Instant::default());
+        (1..=3).for_each(|grant| skipped.push(0, grant, now));
+        skipped.on_left(0);
+        assert_eq!(skipped.pop(0), Some((1, now)));
+        (0..2).for_each(|_| skipped.on_left(0));
+        assert_eq!(skipped.pop(0), None);
+    }
+}

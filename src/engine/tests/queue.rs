@@ -265,3 +265,21 @@ fn attempts_end_if_a_turn_meets_an_outage() {
         Ok(Err(AcquireError::Unavailable(_)))
     ));
 }
+
+/// The waiting state of the previous caller is about to expire, and the round makes the nodes queue the client again.
+#[test]
+fn round_through_the_queue_keeps_the_waiting_state() {
+    let (mut scene, caller, _outcome) = queued(Wait::Forever);
+    cancel(&mut scene, caller);
+    scene.after(ms(240));
+    scene.serve(held);
+    let (caller, _outcome) = scene.acquire_on(terms(), Wait::Forever);
+    let round = scene.requests();
+    assert!(first_rank(&round).is_some());
+    scene.after(ms(20));
+    scene.answer(&round, held);
+    assert_eq!(first_rank(&scene.requests()), None);
+    scene.handle.send(Command::Cancel(caller));
+    scene.step();
+    assert_eq!(left_queues(&scene.run(ms(300), held)), [0, 1, 2]);
+}
