@@ -1,6 +1,6 @@
 //! The record in which clients leave their shared settings on a Redis node, so that others can compare them.
 //!
-//! The record is a diagnostic, and no lock depends on it. It has one line for each distinct configuration:
+//! Locks work without the record, but it is a client's only evidence of other lists of nodes (P42). It has one line for each distinct configuration:
 //!
 //! ```text
 //!   <id> <first> <last> <expires> 1 <max_ttl> <drift.factor> <safe delay> <restart_delay> <restart_guard> <fencing> <plain_keys> <node>=<process> …
