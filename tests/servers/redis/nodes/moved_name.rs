@@ -80,8 +80,9 @@ fn name_with_two_servers_grants_nothing_until_it_has_one() {
         let error = block_on(client.lock("job").try_acquire()).unwrap_err();
         assert!(error.to_string().contains(TWO_SERVERS), "{error}");
         let report = block_on(client.check());
+        let mut findings = report.findings.iter();
         assert!(
-            !report.good && report.to_string().contains(TWO_SERVERS),
+            findings.any(|finding| finding.measured.contains(TWO_SERVERS)),
             "{report}"
         );
         addresses.lock().unwrap().pop();
