@@ -1,5 +1,7 @@
 //! Logs in at one address: the socket, TLS as `sslmode` says, and the password.
 
+use std::error::Error as _;
+use std::io;
 use std::net::SocketAddr;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -45,19 +47,22 @@ type Transport = (Box<dyn Stream>, Option<Vec<u8>>);
 /// A login that has failed.
 struct Failure {
     fault: Fault,
-    /// Whether it may work with TLS if it was made without, or the other way round.
+    /// Whether the server has refused a login that may work with TLS if it was made without, or the other way round.
+    /// A failed handshake does not count: anyone on the path could cause one, and then read the plain text.
     depends_on_tls: bool,
     /// Whether the server itself has blamed the presence or absence of TLS.
     blames_tls: bool,
+    /// Whether TLS itself has failed, and not the login inside it.
+    is_alert: bool,
 }
 
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
-        let depends_on_tls = fault.kind() == FaultKind::Tls;
         Failure {
             fault,
-            depends_on_tls,
+            depends_on_tls: false,
             blames_tls: false,
+            is_alert: false,
         }
     }
 }
@@ -160,7 +165,18 @@ impl<'a> Login<'a> {
     async fn with_tls(&self, socket: SocketAddr) -> Result<LoggedIn, Failure> {
         let mut tcp = dial(socket, self.address.tcp).await?;
         if self.address.ssl.is_direct || offers_tls(&mut tcp).await? {
-            return self.authenticate(self.secure(tcp).await?).await;
+            let transport = self.secure(tcp).await;
+            let transport = transport.map_err(|fault| self.failed_handshake(fault))?;
+            let outcome = self.authenticate(transport).await;
+            // With TLS 1.3, a server refuses the client's certificate only in its first reply.
+            return outcome.map_err(|failure| Failure {
+                fault: if failure.is_alert {
+                    self.failed_handshake(failure.fault)
+                } else {
+                    failure.fault
+                },
+                ..failure
+            });
         }
         if self.address.ssl.mode.is_required() {
             let detail = "the server does not offer TLS, which sslmode asks for";
@@ -171,6 +187,16 @@ impl<'a> Login<'a> {
             depends_on_tls: false,
             ..failure
         })
+    }
+
+    /// Names the way to plain text, which libpq would take by itself under `sslmode=prefer`.
+    fn failed_handshake(&self, fault: Fault) -> Fault {
+        if self.address.ssl.mode != SslMode::Prefer || fault.kind() != FaultKind::Tls {
+            return fault;
+        }
+        let said = fault.detail().unwrap_or("the handshake failed");
+        let detail = format!("{said}; or connect without encryption, with sslmode=disable");
+        fault.with_detail(detail)
     }
 
     #[cfg(feature = "tls-no-provider")]
@@ -188,7 +214,10 @@ impl<'a> Login<'a> {
         if binding.is_none() && self.address.channel_binding == ChannelBinding::Require {
             let detail = "channel_binding=require needs TLS, and a certificate that is signed with \
                           RSA or ECDSA";
-            return Err(Fault::new(FaultKind::Tls, detail).into());
+            return Err(Failure {
+                depends_on_tls: true,
+                ..Fault::new(FaultKind::Tls, detail).into()
+            });
         }
         let outcome = self.config.connect_raw(stream, NoHandshake(binding)).await;
         outcome.map_err(|error| self.failure(error))
@@ -201,11 +230,14 @@ impl<'a> Login<'a> {
         let message = error.as_db_error().map_or("", |it| it.message());
         let blames_tls = mentions_tls(message);
         let depends_on_tls = is_rule && message.contains("pg_hba.conf") || blames_tls;
-        let mut failure = Failure::from(errors::login_fault(error, self.ignored_file.as_deref()));
-        failure.depends_on_tls |= depends_on_tls;
+        let is_alert = error.source().is_some_and(|cause| cause.is::<io::Error>());
+        let fault = errors::login_fault(error, self.ignored_file.as_deref());
         Failure {
+            // A missing client certificate or channel binding has the kind `Tls` too.
+            depends_on_tls: depends_on_tls || fault.kind() == FaultKind::Tls && !is_alert,
+            fault,
             blames_tls,
-            ..failure
+            is_alert,
         }
     }
 }

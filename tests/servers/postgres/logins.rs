@@ -143,9 +143,21 @@ fn sslmodes_and_logins_work_as_in_psql() {
                 "sslmode=verify-ca sslrootcert=~/missing.pem",
                 Fails(Tls, "missing.pem"),
             ),
-            // After TLS has failed, the client falls back to a login without TLS, which the server refuses. The error
-            // must still name the TLS failure.
             ("sslrootcert=~/other-root.pem", Fails(Tls, "not trusted")),
+            // The server would admit this user in plain text, which psql tries after the failed handshake.
+            (
+                "user=plain sslrootcert=~/other-root.pem",
+                Stricter("sslmode=disable"),
+            ),
+            (
+                "user=plain sslrootcert=~/other-root.pem sslmode=allow",
+                Works,
+            ),
+            // The server does not trust this client certificate, and says so only after the client's last message.
+            (
+                "user=plain sslcert=~/self-signed.pem sslkey=~/self-signed.key",
+                Fails(Tls, "sslmode=disable"),
+            ),
             (
                 "user=plain sslmode=disable channel_binding=require",
                 Fails(Tls, "channel_binding"),
