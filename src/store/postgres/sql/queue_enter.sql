@@ -16,7 +16,8 @@ ON CONFLICT (id) DO UPDATE SET until = excluded.until, label = concat_ws(' ',
     (SELECT string_agg(old.entry, ' ' ORDER BY place)
      FROM unnest(string_to_array(queue.label, ' ')) WITH ORDINALITY AS old (entry, place)
      WHERE CASE WHEN starts_with(old.entry, $2 || ':') THEN true
-                WHEN old.entry ~ '^\d{1,18}:' THEN NOT pg_try_advisory_xact_lock(split_part(old.entry, ':', 1)::bigint)
+                WHEN old.entry ~ '^[0-9]{1,18}:' THEN NOT pg_try_advisory_xact_lock(split_part(old.entry, ':', 1)::bigint)
            END),
     CASE WHEN strpos(concat(' ', queue.label), ' ' || $2 || ':') = 0 THEN excluded.label END)
-RETURNING set_config('synchronous_commit', 'off', true)
+RETURNING set_config('synchronous_commit', 'off', true),
+          NOT EXISTS (SELECT FROM quorumlock_lease AS seen WHERE seen.id = queue.id OFFSET 0) AS is_new

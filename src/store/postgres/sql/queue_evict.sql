@@ -17,4 +17,4 @@ WITH stalled AS MATERIALIZED (
 SELECT count(pg_notify('quorumlock_' || split_part(entry, ':', 1), 'turn ' || encode($1, 'hex'))),
        set_config('synchronous_commit', 'off', true)
 FROM stalled, unnest(string_to_array(left(label, cut - 1), ' ')) AS entry
-WHERE entry ~ '^\d{1,18}:'
+WHERE entry ~ '^[0-9]{1,18}:'
