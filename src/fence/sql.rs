@@ -14,7 +14,7 @@
 //! # Ok::<(), std::num::TryFromIntError>(())
 //! ```
 
-use crate::proto::migrations::migrations;
+use crate::proto::migrations::one_statement;
 
 /// Creates the table `quorumlock_fence`, or upgrades the table of an earlier release and keeps its tokens.
 ///
@@ -22,12 +22,12 @@ use crate::proto::migrations::migrations;
 /// `migrations/0003_quorumlock_fence_shared.up.sql`. Running it again changes nothing, and several sessions may
 /// run it at once. `quorumlock sql --fence` prints it.
 ///
-/// Do not use this constant as a migration: tools that keep checksums refuse a text that differs between releases, as
-/// this one may. Copy those two files into your own migrations instead. Send the SQL whole, since
-/// it has semicolons inside comments and blocks.
-pub const CREATE_TABLE: &str = migrations!(
-    "0001_quorumlock_fence.up.sql",
-    "0003_quorumlock_fence_shared.up.sql"
+/// Do not use this constant as a migration: its text may differ between releases, which tools that keep checksums
+/// refuse. Copy those two files into your own migrations instead. Send the SQL whole, since it has semicolons inside
+/// comments and blocks.
+pub const CREATE_TABLE: &str = one_statement!(
+    include_str!("../../migrations/0001_quorumlock_fence.up.sql"),
+    include_str!("../../migrations/0003_quorumlock_fence_shared.up.sql")
 );
 
 /// Undoes [`CREATE_TABLE`]: the text of `migrations/0001_quorumlock_fence.down.sql`. For a migration, copy that file.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::proto::queue::QueueMessage;
-use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Op};
+use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Notice, Op};
 
 mod address;
 #[cfg(feature = "etcd")]
@@ -79,6 +79,9 @@ pub(crate) enum StoreEvent {
     Released(Vec<u8>),
     /// A message about the client's place in the queue of the lock with this key (P32).
     Queue(Vec<u8>, QueueMessage),
+    /// A lasting problem that fails no request.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    Notice(Notice),
     Disconnected(Fault),
 }
 
@@ -110,6 +113,12 @@ impl Notifier {
     /// the replies to the current batch have been delivered.
     pub(crate) fn queue_message(&self, key: Vec<u8>, message: QueueMessage) {
         let _ = self.deferred.send(StoreEvent::Queue(key, message));
+    }
+
+    /// Reports a problem for the log.
+    #[cfg(feature = "postgres")]
+    fn notice(&self, notice: Notice) {
+        self.send(StoreEvent::Notice(notice));
     }
 
     /// Reports that the connection has ended.

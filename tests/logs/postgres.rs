@@ -1,4 +1,4 @@
-//! `tokio-postgres` logs the parameters of its statements, which must not reveal an owner token.
+//! What clients of PostgreSQL log.
 
 use std::sync::Mutex;
 
@@ -25,6 +25,7 @@ impl Log for Listener {
     fn flush(&self) {}
 }
 
+/// `tokio-postgres` logs the parameters of its statements, which must not reveal an owner token.
 #[test]
 fn postgres_driver_logs_no_owner_token() {
     log::set_logger(&Listener).expect("the first one");
@@ -44,4 +45,29 @@ fn postgres_driver_logs_no_owner_token() {
         assert!(said.contains("with parameters"), "{said}");
         assert!(!said.contains(owner), "{said}");
     });
+}
+
+#[tokio::test]
+async fn role_without_delete_gets_one_warning() {
+    let log = crate::capture::Log::start();
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "SET synchronous_commit = on;
+         CREATE USER \"Keeper\"; GRANT SELECT, INSERT, UPDATE ON quorumlock_lease TO \"Keeper\"",
+    );
+    let url = server
+        .url("postgres")
+        .replace("user=postgres", "user=Keeper");
+    let client = client(settings([url]));
+    for order in 0..40 {
+        let guard = support::helpers::take(&client, &format!("order/{order}")).await;
+        guard.release().await.expect("in time");
+        if order == 20 {
+            server.restart();
+        }
+    }
+    client.close().await.expect("nothing is held");
+    let grant = "GRANT DELETE ON public.quorumlock_lease TO \"Keeper\"";
+    assert_eq!(log.warnings(&["old rows", grant]), 1, "{}", log.all());
 }

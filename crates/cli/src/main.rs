@@ -37,7 +37,6 @@ mod release;
 mod run;
 mod settings;
 mod signals;
-mod sql;
 mod table;
 mod tips;
 mod watch;
@@ -135,7 +134,7 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
         }
         Action::Config { toml: false } => config::config(&settings()?, out),
         Action::Config { toml: true } => config::toml(&settings()?, out),
-        Action::Sql { fence: false } => pages::put(sql::table().as_bytes()),
+        Action::Sql { fence: false } => pages::put(quorumlock::POSTGRES_TABLE.as_bytes()),
         Action::Sql { fence: true } => pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()),
         Action::Completions { shell } => pages::completions(shell),
         Action::Man { subcommand } => pages::man(subcommand.as_deref()),

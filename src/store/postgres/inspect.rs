@@ -24,6 +24,12 @@ impl Session {
             (true, false) => None,
         };
         let mut findings = table_findings(row, &printable(&self.table().schema))?;
+        if fault.is_none() && !row.try_get("may_delete")? {
+            findings.push(Finding::note(
+                "this role may not delete old rows, so quorumlock_lease grows with each new lock name",
+                self.table().grant_delete(),
+            ));
+        }
         findings.extend(failover_finding(row)?);
         if self.is_pooled() {
             findings.push(Finding::note(

@@ -8,6 +8,7 @@
 //! | `pooler`, `table` | whether a pooler is in between, and which table is used |
 //! | `batch`, `replies`, `admin`, `writes`, `inspect`, `dry_run` | requests to statements, and rows to replies |
 //! | `queue`, `places` | the queue of waiting clients |
+//! | `sweep` | the deletion of old rows |
 //! | `statements`, `sql/` | the SQL |
 //! | `errors` | SQLSTATE codes to faults |
 //!
@@ -17,7 +18,7 @@
 use std::time::Duration;
 
 use super::{Notifier, Store};
-use crate::proto::migrations::migrations;
+use crate::proto::migrations::one_statement;
 use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Op};
 
 mod address;
@@ -37,6 +38,7 @@ mod replies;
 mod session;
 mod statements;
 mod stream;
+mod sweep;
 mod table;
 #[cfg(feature = "tls-no-provider")]
 mod tls;
@@ -45,16 +47,13 @@ mod writes;
 pub(crate) use address::Address;
 pub(super) use session::Session;
 
-/// The table of the locks, `quorumlock_lease`, for clients that are opened with a `postgres://` URL:
-/// `migrations/0002_quorumlock_lease.up.sql` in a single statement. Running it again changes nothing, and several
-/// sessions may run it at once.
+/// The table of the locks, `quorumlock_lease`, for clients that are opened with a `postgres://` URL. This single
+/// statement creates the same table as `migrations/0002_quorumlock_lease.up.sql`, and `quorumlock sql` prints it. Running
+/// it again changes nothing, and several sessions may run it at once.
 ///
-/// Do not run the `DELETE` in its comment, which stops locks while it runs. `quorumlock sql` prints the same table
-/// with a statement that deletes old rows in small batches.
-///
-/// Do not use this constant as a migration: tools that keep checksums refuse a text that differs between releases, as
-/// this one does between 0.1.9 and 0.1.10. Copy that file into your own migrations instead. Send the SQL whole, since
-/// it has semicolons inside comments and blocks.
+/// Do not use this constant as a migration: its text may differ between releases, which tools that keep checksums
+/// refuse. Copy that file into your own migrations instead. Send the SQL whole, since it has semicolons inside comments
+/// and blocks.
 ///
 /// Clients never make the table. Without it they fail with
 /// [`FaultKind::NotSetUp`](crate::FaultKind::NotSetUp).
@@ -62,7 +61,7 @@ pub(super) use session::Session;
 /// ```
 /// assert!(quorumlock::POSTGRES_TABLE.contains("CREATE TABLE IF NOT EXISTS quorumlock_lease"));
 /// ```
-pub const POSTGRES_TABLE: &str = migrations!("0002_quorumlock_lease.up.sql");
+pub const POSTGRES_TABLE: &str = one_statement!(include_str!("sql/table.sql"));
 
 impl Store for Session {
     type Address = Address;
@@ -77,6 +76,25 @@ impl Store for Session {
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        self.serve_batch(batch).await
+        if self.is_pooled() {
+            // A pooler may lend the server connection out when the sweep ends, with this batch still on it.
+            self.sweeper.finish().await;
+        }
+        let reply = self.serve_batch(batch).await?;
+        self.start_sweep().await;
+        Ok(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_comments_differ_from_the_released_migration() {
+        let code = |sql: &'static str| {
+            let is_code = |line: &&str| !line.trim_start().starts_with("--");
+            Vec::from_iter(sql.lines().filter(is_code))
+        };
+        let released = include_str!("../../../migrations/0002_quorumlock_lease.up.sql");
+        assert_eq!(code(include_str!("sql/table.sql")), code(released));
     }
 }

@@ -6,11 +6,12 @@
 //! lock of a client that has queued.
 
 use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
 use tokio_postgres::error::{Severity, SqlState};
-use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement};
+use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, SimpleQueryStream, Statement};
 
 use super::address::{Address, PoolMode};
 use super::errors::{self, fault};
@@ -19,25 +20,26 @@ use super::places::Places;
 use super::pooler;
 use super::statements::{PREPARED, Query, Sql};
 use super::stream::Connection;
+use super::sweep::Sweeper;
 use super::table::Table;
 use crate::proto::{Fault, FaultKind, NodeIdentity};
 use crate::store::Notifier;
 
-/// Opens a transaction.
+/// Opens a transaction. The statements rely on seeing the newest version of a row that they have waited for, which
+/// stricter isolation levels answer with an error.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+
+/// The settings of every transaction.
 ///
-/// - The statements rely on seeing the newest version of a row that they have waited for, which
-///   stricter isolation levels answer with an error.
-/// - They only look rows up by key. Statistics of a small table would suggest scans, and the cost
+/// - The statements only look rows up by key. Statistics of a small table would suggest scans, and the cost
 ///   of a plan without them would turn JIT compilation on.
 /// - A client that vanishes before its `COMMIT` must not keep rows locked.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;\
-    SET LOCAL plan_cache_mode = force_generic_plan;\
+pub(super) const SETTINGS: &str = "SET LOCAL plan_cache_mode = force_generic_plan;\
     SET LOCAL enable_seqscan = off;\
     SET LOCAL enable_hashjoin = off;\
     SET LOCAL enable_mergejoin = off;\
     SET LOCAL jit = off;\
-    SET LOCAL idle_in_transaction_session_timeout = 5000;\
-    SET LOCAL lock_timeout = ";
+    SET LOCAL idle_in_transaction_session_timeout = 5000";
 
 /// The server's time in seconds, its start, the process that answers, and the table. This is planned anew for each
 /// batch, so the start is only encoded: converting it to a number would add a tenth to the time that this takes.
@@ -58,13 +60,14 @@ pub(super) const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
 pub(crate) struct Session {
     client: Client,
     /// Whether this connection has won among those that were tried at once. Dropping the sender closes it.
-    is_chosen: tokio::sync::watch::Sender<bool>,
+    is_chosen: Arc<tokio::sync::watch::Sender<bool>>,
     table: Table,
     /// When the server started, as [`IDENTIFY`] encodes it.
     encoded_start: String,
     /// `None` behind a pooler.
     direct: Option<Direct>,
     pub(super) places: Places,
+    pub(super) sweeper: Sweeper,
 }
 
 /// The state of a connection that has its server process to itself.
@@ -139,11 +142,12 @@ impl Session {
         };
         let session = Session {
             client,
-            is_chosen,
+            is_chosen: Arc::new(is_chosen),
             table,
             encoded_start: row.try_get("encoded_start").map_err(fault)?,
             direct,
             places: Places::default(),
+            sweeper: Sweeper::new(row.try_get("may_delete").map_err(fault)?, notifier.clone()),
         };
         Ok((session, identity))
     }
@@ -228,7 +232,20 @@ impl Session {
                 (rows, commit) => rows.and_then(|rows| commit.map(|()| rows)).map_err(fault),
             });
         }
+        for rows in results.iter().flatten() {
+            self.sweeper.count(rows);
+        }
         Ok(Committed { time, results })
+    }
+
+    /// Queues a message ahead of all later ones. Returns its future reply, and a value that keeps the connection open
+    /// for it. A server logs an error if its client hangs up before a reply, and a pooler discards the server connection.
+    pub(super) async fn send_unawaited(
+        &self,
+        text: &str,
+    ) -> Result<(SimpleQueryStream, impl Send + use<>), Error> {
+        let reply = self.client.simple_query_raw(text).await?;
+        Ok((reply, Arc::clone(&self.is_chosen)))
     }
 
     /// Runs one query in a transaction.
@@ -264,7 +281,10 @@ impl Session {
 
     /// The commands that open a transaction.
     fn begin(&self, lock_timeout: Duration) -> String {
-        let begin = format!("{BEGIN}{}", lock_timeout.as_millis());
+        let begin = format!(
+            "{BEGIN};{SETTINGS};SET LOCAL lock_timeout = {}",
+            lock_timeout.as_millis()
+        );
         match self.is_pooled() {
             // Other clients of the pool may have left any search path behind, as pg_dump does.
             true => format!("{begin};SET LOCAL search_path = {}", self.table.schema),

@@ -10,6 +10,8 @@ pub(super) struct Table {
     database: String,
     /// Quoted by the server where necessary, so that it can stand in SQL.
     pub(super) schema: String,
+    /// The connection's role, quoted in the same way.
+    role: String,
 }
 
 impl Table {
@@ -40,7 +42,14 @@ impl Table {
             oid,
             database: row.try_get("database").map_err(fault)?,
             schema: row.try_get("schema").map_err(fault)?,
+            role: row.try_get("role").map_err(fault)?,
         })
+    }
+
+    /// The statement that lets the connection's role delete old rows.
+    pub(super) fn grant_delete(&self) -> String {
+        let (schema, role) = (printable(&self.schema), printable(&self.role));
+        format!("GRANT DELETE ON {schema}.quorumlock_lease TO {role}")
     }
 
     /// See [`Namespace`](super::address::Namespace). `named_database` is the one in the node's name.

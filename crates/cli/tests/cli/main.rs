@@ -6,7 +6,6 @@ mod at_least;
 mod attempts;
 mod blocked_output;
 mod check;
-mod clean_up;
 mod clock_steps;
 mod common;
 mod container;

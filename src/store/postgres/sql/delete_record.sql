@@ -1,4 +1,4 @@
--- Follows `lock_rows.sql`. Deletes each record. Clients have no DELETE privilege, so the row expires instead.
+-- Follows `lock_rows.sql`. Deletes each record. A role need not have the DELETE privilege, so the row expires instead.
 deleted AS (
     UPDATE quorumlock_lease AS record SET until = 'epoch', label = NULL
     FROM locked WHERE record.id = locked.id AND is_held AND locked.owner = ''

@@ -9,6 +9,8 @@ SELECT pg_is_in_recovery() AS is_standby,
        current_database()::text AS database,
        lease.oid AS table_oid,
        lease.relnamespace::regnamespace::text AS schema,
+       quote_ident(current_user) AS role,
+       has_table_privilege(lease.oid, 'DELETE') AS may_delete,
        -- Row-level security without a policy hides all rows, and every lock would look free.
        row_security_active(lease.oid) AND NOT EXISTS (
            SELECT FROM pg_policy, unnest(polroles) AS role

@@ -7,6 +7,7 @@ WITH standbys AS (
 )
 SELECT has_table_privilege(lease.oid, 'SELECT') AND has_table_privilege(lease.oid, 'INSERT')
            AND has_table_privilege(lease.oid, 'UPDATE') AS is_allowed,
+       has_table_privilege(lease.oid, 'DELETE') AS may_delete,
        current_setting('server_version') AS version,
        current_setting('fsync') AS fsync,
        extract(epoch FROM pg_postmaster_start_time())::text AS started,
