@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use futures::future::join_all;
+use futures::stream::{self, StreamExt};
 
 use super::scan::{LISTING, Limits, Scan};
 use crate::api::broadcast::{Broadcaster, NodeReply};
@@ -104,7 +105,7 @@ pub enum ForgetError {
     },
 }
 
-/// The number of marks that are read at a time. Extensions of this client's locks may queue behind them.
+/// The number of marks that are read or deleted at a time. Extensions of this client's locks may queue behind them.
 const BATCH: usize = 32;
 
 /// How many milliseconds the nodes' clocks may differ when deciding whether a mark is expired or dated in the future.
@@ -188,15 +189,21 @@ impl Client {
             faults,
             marks: Vec::new(),
         };
-        for name in expired {
-            // Another node may have a later mark, and the job may have run since the search. So check the expiry again
-            // while holding its lock.
-            match self.forget_if(&name, |mark| mark.expired).await {
+        // Another node may have a later mark, and the job may have run since the search. So check the expiry again while
+        // holding its lock.
+        let forget =
+            |name: Vec<u8>| async move { self.forget_if(&name, |mark| mark.expired).await };
+        let mut outcomes = stream::iter(expired).map(forget).buffer_unordered(BATCH);
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
                 Ok(forgotten) => found.marks.extend(forgotten),
                 Err(ForgetError::Acquire(error)) if error.is_contended() => {}
                 Err(error) => return Err(error),
             }
         }
+        found
+            .marks
+            .sort_unstable_by(|one, other| one.resource.cmp(&other.resource));
         Ok(found)
     }
 
