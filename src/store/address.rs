@@ -12,7 +12,7 @@ use super::members::Members;
 use super::postgres;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{ParsedUrl, Worker};
+use super::{ParsedUrl, SessionLimit, Worker};
 use crate::error::ConfigError;
 use crate::net::attempts::DialAttempts;
 use crate::net::dial::Target;
@@ -116,6 +116,16 @@ impl Address {
         match self {
             #[cfg(feature = "postgres")]
             Address::Postgres(address) => address.namespace.get(),
+            #[allow(unreachable_patterns)]
+            _ => None,
+        }
+    }
+
+    /// For ZooKeeper, the longest session that its servers grant.
+    pub(crate) fn session_limit(&self) -> Option<&SessionLimit> {
+        match self {
+            #[cfg(feature = "zookeeper")]
+            Address::Zookeeper(ensemble) => Some(&ensemble.session_limit),
             #[allow(unreachable_patterns)]
             _ => None,
         }

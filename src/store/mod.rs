@@ -32,6 +32,7 @@ pub(crate) mod postgres;
 mod queue;
 pub(crate) mod redis;
 mod replies;
+mod session_limit;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod token;
 mod worker;
@@ -40,6 +41,7 @@ mod zookeeper;
 
 pub(crate) use address::{Address, StoreKind};
 pub(crate) use parsed_url::ParsedUrl;
+pub(crate) use session_limit::SessionLimit;
 pub(crate) use worker::Worker;
 
 /// One connection to a database or consensus store. It runs on a thread of its own, and may block. Once it is

@@ -116,7 +116,7 @@ impl Worker {
     }
 }
 
-fn is_grant(op: &Op) -> bool {
+pub(super) fn is_grant(op: &Op) -> bool {
     match op {
         Op::Queue { op, .. } => matches!(op, QueueOp::Grant { .. }),
         op => matches!(op, Op::Grant { .. }),

@@ -14,6 +14,8 @@ mod postgres;
 mod settings;
 mod slow_node;
 mod spans;
+#[cfg(feature = "zookeeper")]
+mod zookeeper;
 
 use std::fmt::Write;
 use std::time::Instant;

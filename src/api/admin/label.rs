@@ -49,7 +49,8 @@ impl Client {
 
     /// Gives up `guard`, but keeps its lock taken for the duration `left`. The keys expire after that time, even if
     /// this process ends, and have `text` as their label. A longer [minimum](Guard::keep_at_least) takes precedence.
-    /// A reader keeps only its own share, and has no label.
+    /// A reader keeps only its own share, and has no label. On ZooKeeper, a time above `maxSessionTimeout` lasts only if
+    /// the client runs until the rest fits into that limit.
     ///
     /// Prefer [`Lock::at_least`](crate::Lock::at_least), which also works if the process dies during the
     /// work, or [`Lock::once_per`](crate::Lock::once_per) for a scheduled job. Use this call only if the

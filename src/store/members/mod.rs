@@ -27,7 +27,7 @@ const MAX_ADDRESSES: usize = 16;
 const WAIT_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
 /// How long to wait for the cluster ids of the other members after one has connected.
-const WAIT_AFTER_SUCCESS: Duration = Duration::from_millis(300);
+pub(super) const WAIT_AFTER_SUCCESS: Duration = Duration::from_millis(300);
 
 /// With slow logins the client waits longer for the other members' cluster ids, but only until this time after the
 /// start of the attempt. By default connecting may take 2 s, and a member that hangs must not use up that time.
@@ -116,8 +116,7 @@ impl Members {
         }
         while let Ok(Some(other)) = timeout_at(until, attempts.next()).await {
             if other.is_ok_and(|(_, other)| other.run_id != identity.run_id) {
-                let detail = "the members are of different clusters: name those of one";
-                return Err(Fault::new(FaultKind::NotSetUp, detail));
+                return Err(different_clusters());
             }
         }
         Ok((connection, identity))
@@ -146,6 +145,11 @@ impl Members {
             Err(fault) => Either::Right(stream::once(ready(Err(fault)))),
         })
     }
+}
+
+pub(super) fn different_clusters() -> Fault {
+    let detail = "the members are of different clusters: name those of one";
+    Fault::new(FaultKind::NotSetUp, detail)
 }
 
 /// Ranks a failure by how far the connection attempt got. The failure with the highest rank is reported.

@@ -14,6 +14,8 @@ pub(super) const NODE_EXISTS: i32 = -110;
 pub(in crate::store) enum Error {
     /// The server answered with this error code.
     Code(i32),
+    /// The reply exceeds the client's limit, which only the list of the root's children can.
+    Oversized,
     /// No reply arrived, or the reply was unusable.
     Fault(Fault),
 }
@@ -35,6 +37,13 @@ impl Error {
         use FaultKind::*;
         let code = match self {
             Error::Fault(fault) => return fault,
+            Error::Oversized => {
+                let detail = format!(
+                    "the names in {root} exceed 64 MiB, the most that a search can read: forget marks by \
+                     name, or spread the jobs over several chroots"
+                );
+                return Fault::new(ServerError, detail);
+            }
             Error::Code(code) => code,
         };
         let (kind, text) = match code {

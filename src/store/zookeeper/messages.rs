@@ -77,6 +77,7 @@ pub(super) struct Acl {
 
 impl Acl {
     // The bits of `ZooDefs.Perms`.
+    pub(super) const WRITE: i32 = 2;
     pub(super) const CREATE: i32 = 4;
     pub(super) const DELETE: i32 = 8;
     pub(super) const ADMIN: i32 = 16;

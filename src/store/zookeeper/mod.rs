@@ -10,6 +10,7 @@
 //! | `subscriptions` | notifications of releases and turns |
 //! | `admin`, `check` | `status`, `list`, forced release and labels; `check` |
 //! | `format`, `root` | how and where locks are stored |
+//! | `identity` | which ensemble a server belongs to, also before the root exists |
 //! | `session`, `messages`, `jute`, `error` | the wire protocol |
 //!
 //! A lock ends when its holder releases it, when the client finds that its TTL has run out, or when the
@@ -18,8 +19,8 @@
 //! No ZooKeeper client library is used, because `renewal` needs to know when each heartbeat was sent, and because
 //! libraries resume a session after a reconnect, which could shorten its timeout.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -27,7 +28,8 @@ use futures::future::join_all;
 use super::members::{self, Account, Endpoint, Logins, Members, UrlSyntax};
 use super::queue::watched::{Queueing, Queues};
 use super::queue::{Grant, is_inbox};
-use super::{Notifier, Store, locked};
+use super::worker::is_grant;
+use super::{Notifier, SessionLimit, Store, locked};
 use crate::clock::{Clock, Instant};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
@@ -37,6 +39,7 @@ mod budget;
 mod check;
 mod error;
 mod format;
+mod identity;
 mod jute;
 mod locks;
 mod messages;
@@ -48,6 +51,7 @@ mod session;
 mod subscriptions;
 
 use error::{Error, UNIMPLEMENTED};
+use identity::{Names, Peers};
 use locks::{Locks, retry};
 use pool::Pool;
 use root::Root;
@@ -81,12 +85,18 @@ pub(crate) struct Ensemble {
     /// The TTL in milliseconds that the next connection's session must support, or zero for the default TTL. It is set
     /// when a lock needs a longer session and a second connection cannot be opened.
     next_ttl: Arc<AtomicU64>,
+    names: Names,
+    pub(super) session_limit: SessionLimit,
 }
 
 impl Ensemble {
     pub(super) fn new(members: Members) -> Self {
-        let next_ttl = Arc::default();
-        Ensemble { members, next_ttl }
+        Ensemble {
+            members,
+            next_ttl: Arc::default(),
+            names: Names::default(),
+            session_limit: SessionLimit::default(),
+        }
     }
 }
 
@@ -101,6 +111,8 @@ impl Eq for Ensemble {}
 /// The connection to one server of an ensemble.
 pub(crate) struct ZookeeperStore {
     locks: Arc<Locks>,
+    /// Set from a connection without a root until the first grant has created it.
+    peers: Option<Peers>,
     waiters: Waiters,
     queues: Arc<Queues>,
     /// Held by a batch and by [`expire_locks`], which must not overlap.
@@ -119,25 +131,53 @@ impl Store for ZookeeperStore {
         notifier: Notifier,
         default_ttl: Duration,
     ) -> Result<(Self, NodeIdentity), Fault> {
-        let Ensemble { members, next_ttl } = ensemble;
+        let Ensemble {
+            members,
+            next_ttl,
+            names,
+            session_limit,
+        } = ensemble;
         let account = Account::from_credentials(credentials)?;
         let ttl = match next_ttl.load(Relaxed) {
             0 => default_ttl,
             millis => Duration::from_millis(millis).max(default_ttl),
         };
+        let rootless = Mutex::new(Vec::new());
         let connect = async |endpoint: Endpoint| {
             let started = now();
             let timeout = renewal::timeout_for(ttl, None);
             let session = Session::open(&endpoint, account.as_ref(), timeout).await?;
             let connect_time = now().since(started);
-            let mut root = Root::new(&members.chroot, account.is_some());
-            let identity = identify(&session, &mut root).await;
-            let identity = identity.map_err(|error| error.fault(&root.path))?;
-            let (account, notifier) = (account.clone(), notifier.clone());
-            let pool = Pool::new(session, ttl, connect_time, endpoint, account, notifier);
-            Ok((Arc::new(Locks::new(root, pool)), identity))
+            let root = Root::new(&members.chroot, account.is_some());
+            let id = identify(&session, &root).await;
+            let id = id.map_err(|error| error.fault(&root.path))?;
+            let (account, notifier, limit) =
+                (account.clone(), notifier.clone(), session_limit.clone());
+            let pool = Pool::new(
+                session,
+                ttl,
+                connect_time,
+                endpoint,
+                account,
+                notifier,
+                limit,
+            );
+            if id.is_none() {
+                locked(&rootless).push(Arc::clone(&pool.first));
+            }
+            let identity = members::identity(id.clone().unwrap_or_default());
+            Ok(((Arc::new(Locks::new(root, pool)), id), identity))
         };
-        let (locks, identity) = members.connect_any(Logins::Quick, connect).await?;
+        let mut connected = members.connect_any(Logins::Quick, &connect).await;
+        // Servers seem to be of different ensembles if another client creates the root between their replies.
+        if connected.is_err() && !std::mem::take(&mut *locked(&rootless)).is_empty() {
+            connected = members.connect_any(Logins::Quick, &connect).await;
+        }
+        let ((locks, id), _) = connected?;
+        let peers = id
+            .is_none()
+            .then(|| Peers::new(std::mem::take(&mut *locked(&rootless)), &locks.pool.first));
+        let identity = members::identity(names.of(id));
         let batch_mutex = Arc::default();
         notifier.spawn(expire_locks(
             Arc::clone(&locks),
@@ -150,6 +190,7 @@ impl Store for ZookeeperStore {
             waiters: Waiters::new(Arc::clone(&locks), notifier.clone(), Arc::clone(&queues)),
             queues,
             locks,
+            peers,
             batch_mutex,
             default_ttl,
             next_ttl,
@@ -159,8 +200,13 @@ impl Store for ZookeeperStore {
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
+        let refusal = self.create_root_for(batch).await.err();
         let _exclusive = self.batch_mutex.lock().await;
-        let replies = join_all(batch.iter().map(|op| self.execute(op))).await;
+        let execute = async |op| match &refusal {
+            Some(why) if is_grant(op) => Reply::Failed(why.clone()),
+            _ => self.execute(op).await,
+        };
+        let replies = join_all(batch.iter().map(execute)).await;
         self.reconnect_if_session_is_too_short(batch, &replies);
         // ZooKeeper does not report its time.
         let time = None;
@@ -169,6 +215,20 @@ impl Store for ZookeeperStore {
 }
 
 impl ZookeeperStore {
+    /// Creates a missing root, but only for a grant. The root gets its creator's ACL, so a call that only inspects, and
+    /// may lack the service's login, must not create it.
+    async fn create_root_for(&mut self, batch: &[Op]) -> Result<(), Fault> {
+        if let Some(peers) = &self.peers
+            && batch.iter().any(is_grant)
+        {
+            peers
+                .create_root(&self.locks.root, &self.locks.pool.first)
+                .await?;
+            self.peers = None;
+        }
+        Ok(())
+    }
+
     async fn execute(&self, op: &Op) -> Reply {
         let locks = &*self.locks;
         let fault = |error: Error| error.fault(&locks.root.path);
@@ -257,20 +317,15 @@ impl ZookeeperStore {
     }
 }
 
-/// Checks the server's version, opens the root node, and derives the ensemble's identity from that node.
-async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Error> {
+/// Checks the server's version, and returns the ensemble's id if the root exists.
+async fn identify(session: &Session, root: &Root) -> Result<Option<String>, Error> {
     let watched = subscriptions::watch(session, &root.scratch_path());
-    let opened = root.open(session).await;
+    let id = root.read(session).await;
     // A server before 3.6 has no persistent watches. It replies `UNIMPLEMENTED`, and then closes the connection.
     if watched.await == Err(Error::Code(UNIMPLEMENTED)) {
         return Err(Error::Code(UNIMPLEMENTED));
     }
-    // The zxid and time of the root's creation are the same on all servers of an ensemble. Two new ensembles can
-    // share both, because a client creates their roots at once, so the root's random id is added. It comes last, since
-    // clients of all releases compare the beginning in their shared settings.
-    let root = opened?;
-    let ((zxid, time), id) = (root.stat.created, String::from_utf8_lossy(&root.data));
-    Ok(members::identity(format!("{zxid:x}-{time:x}{id:.16}")))
+    id
 }
 
 /// Deletes this client's locks when their TTL has run out.

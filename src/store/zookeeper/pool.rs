@@ -13,8 +13,8 @@ use super::session::{Session, SessionEvent};
 use super::{jittered, locked, now};
 use crate::clock::Instant;
 use crate::proto::{Cause, Fault, FaultKind};
-use crate::store::Notifier;
 use crate::store::members::{Account, Endpoint};
+use crate::store::{Notifier, SessionLimit};
 
 /// The maximum number of sessions in addition to the first.
 const MAX_EXTRA_SESSIONS: usize = 7;
@@ -39,6 +39,8 @@ pub(super) struct Pool {
     /// The time limit for opening an extra session. A batch waits for that session, so without a limit, a hanging
     /// attempt would make the first session's connection time out.
     pub(super) connect_timeout: Duration,
+    /// Publishes `State::max_timeout` to the client's guards.
+    session_limit: SessionLimit,
     state: Mutex<State>,
     /// Held while a session is being opened, so that the requests of a batch share one new session.
     opening: tokio::sync::Mutex<()>,
@@ -67,6 +69,7 @@ impl Pool {
         endpoint: Endpoint,
         account: Option<Account>,
         notifier: Notifier,
+        session_limit: SessionLimit,
     ) -> Self {
         let pool = Pool {
             first: Arc::new(first),
@@ -74,6 +77,7 @@ impl Pool {
             account,
             notifier,
             connect_timeout: (2 * connect_time).max(MIN_CONNECT_TIMEOUT),
+            session_limit,
             state: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
         };
@@ -89,6 +93,7 @@ impl Pool {
             state.min_timeout = Some(session.timeout);
         } else if session.timeout < requested {
             state.max_timeout = Some(session.timeout);
+            self.session_limit.set(session.timeout);
         }
         if let Some(min_timeout) = state.min_timeout {
             let open = std::iter::once(&self.first).chain(&state.extra);

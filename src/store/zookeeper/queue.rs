@@ -112,7 +112,7 @@ impl Backend for ZookeeperStore {
         let (session, root) = (&self.locks.pool.first, &self.locks.root);
         let name = Entry::name_before_sequence(key, place.client, turn_of(place));
         let path = format!("{}/{name}", root.path_of(&register(key)));
-        let create = Multi::new().create(&path, "", CreateMode::EphemeralSequential, &root.acl);
+        let create = Multi::new().create(&path, "", CreateMode::EphemeralSequential, root.acl());
         session.make_room(&create).await?;
         // The result is not awaited. The creation fails if the register was deleted or the session is full, and the
         // read below then finds no entry.

@@ -17,7 +17,7 @@ use tokio::time::MissedTickBehavior;
 use super::budget::{Budget, SESSION_BYTES, cost};
 use super::error::{Error, if_exists};
 use super::jute::{Reader, Writer};
-use super::messages::{Multi, Node, Stat, opcode};
+use super::messages::{Acl, Multi, Node, Stat, opcode};
 use super::renewal::{Proof, Renewals};
 use super::{locked, now};
 use crate::clock::Instant;
@@ -32,7 +32,10 @@ const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
 
 /// The size limit of a reply. The largest one is the list of all locks and registers.
-const MAX_REPLY_BYTES: usize = 64 << 20;
+pub(super) const MAX_REPLY_BYTES: usize = 64 << 20;
+
+/// The size of the xid, zxid and error code with which each reply begins.
+const HEADER_BYTES: usize = 16;
 
 /// The size limit of a request. A server closes the connection if a request exceeds `jute.maxbuffer`.
 const MAX_REQUEST_BYTES: usize = 1000 << 10;
@@ -211,6 +214,11 @@ impl Session {
             let node = if_exists(reply.await)?.map(|reply| Node::read(Reader(&reply)));
             Ok(node.transpose()?)
         }
+    }
+
+    pub(super) fn acl(&self, path: &str) -> impl Future<Output = Result<Vec<Acl>, Error>> + use<> {
+        let reply = self.call(opcode::GET_ACL, Writer::new().buffer(path));
+        async { Ok(Acl::read_list(Reader(&reply.await?))?) }
     }
 
     /// Watches a node for its next change. Returns `false`, and sets no watch, if it does not exist.
@@ -426,13 +434,22 @@ async fn close_if_empty(
 
 async fn receive(mut input: impl AsyncRead + Unpin, shared: &Mutex<Shared>) -> Result<(), Error> {
     loop {
-        let frame = read_frame(&mut input).await?;
-        locked(shared).on_frame(Reader(&frame))?;
+        let length = input.read_u32().await.map_err(socket_fault)? as usize;
+        // An oversized reply fails only its own request, because held locks need the connection.
+        let is_oversized = length > MAX_REPLY_BYTES;
+        let mut frame = vec![0; if is_oversized { HEADER_BYTES } else { length }];
+        input.read_exact(&mut frame).await.map_err(socket_fault)?;
+        locked(shared).on_frame(Reader(&frame), is_oversized)?;
+        if is_oversized {
+            let mut rest = (&mut input).take((length - HEADER_BYTES) as u64);
+            let skipped = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
+            skipped.map_err(socket_fault)?;
+        }
     }
 }
 
 impl Shared {
-    fn on_frame(&mut self, mut frame: Reader<'_>) -> Result<(), Error> {
+    fn on_frame(&mut self, mut frame: Reader<'_>, is_oversized: bool) -> Result<(), Error> {
         let (xid, zxid, code) = (frame.int()?, frame.long()?, frame.int()?);
         match xid {
             PING_XID | AUTH_XID if code != 0 => return Err(Error::Code(code)),
@@ -457,6 +474,7 @@ impl Shared {
                     self.renewals.on_reply(proof, zxid);
                 }
                 let _ = request.reply.send(match code {
+                    0 if is_oversized => Err(Error::Oversized),
                     0 => Ok(frame.0.to_vec()),
                     code => Err(Error::Code(code)),
                 });
@@ -471,6 +489,7 @@ async fn write(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(
     output.flush().await.map_err(socket_fault)
 }
 
+/// Reads the reply to the handshake.
 async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, Fault> {
     let length = input.read_u32().await.map_err(socket_fault)? as usize;
     if length > MAX_REPLY_BYTES {

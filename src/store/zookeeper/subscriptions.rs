@@ -96,8 +96,12 @@ impl Waiters {
         let (session, root) = (&self.locks.pool.first, &self.locks.root);
         let watched = self.watch(Purpose::Subscription, key);
         if !is_followed_record(key) {
-            let flag =
-                Multi::new().create(&self.waiter_flag(key), "", CreateMode::Ephemeral, &root.acl);
+            let flag = Multi::new().create(
+                &self.waiter_flag(key),
+                "",
+                CreateMode::Ephemeral,
+                root.acl(),
+            );
             session.make_room(&flag).await?;
             // The result is ignored, because the count of waiters is only a hint.
             drop(session.commit(flag));

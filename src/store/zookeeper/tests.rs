@@ -68,22 +68,25 @@ async fn ensemble(mut root: Option<Vec<u8>>) -> Session {
 #[tokio::test]
 async fn ensembles_differ_even_if_their_roots_were_created_at_once() {
     let id = async |session| {
-        let identity = identify(session, &mut Root::new("", false)).await;
-        identity.unwrap().run_id.unwrap()
+        let root = Root::new("", false);
+        match identify(session, &root).await.unwrap() {
+            Some(id) => id,
+            None => root.open(session).await.unwrap(),
+        }
     };
     let (one, other) = (ensemble(None).await, ensemble(None).await);
     assert_ne!(id(&one).await, id(&other).await);
     assert_eq!(id(&one).await, id(&one).await);
     // Administrators and clients up to 0.1.5 create a root without data.
     let without_id = ensemble(Some(Vec::new())).await;
-    assert_eq!(&*id(&without_id).await, "2-2");
+    assert_eq!(id(&without_id).await, "2-2");
     assert!(id(&one).await.starts_with("2-2"));
 }
 
 async fn identify_mock(code: i32) -> Fault {
     let (session, _) = mock(code).await;
-    let mut root = Root::new("", false);
-    identify(&session, &mut root)
+    let root = Root::new("", false);
+    identify(&session, &root)
         .await
         .unwrap_err()
         .fault(&root.path)

@@ -23,6 +23,41 @@ fn minimum_above_the_longest_session_lets_the_work_run() {
     });
 }
 
+/// The minimum needs several sessions in a row, and the connection breaks in between.
+#[test]
+fn minimum_above_the_longest_session_is_kept() {
+    let server = Zookeeper::start_with(1, "maxSessionTimeout=6000");
+    let links = super::proxies(&server);
+    let holder = open(patient(super::through(&links), 3 * TTL).wait(PLENTY));
+    let rival = open(patient(urls(&server.hosts()), 3 * TTL));
+    block_on(async {
+        let (called, minimum) = (Instant::now(), 13 * TTL);
+        let cooldown = |name| holder.lock(name).long_leases(true).at_least(minimum);
+        let released = cooldown("released").await.expect("it is free");
+        released.release().await.expect("it is kept");
+        drop(cooldown("dropped").await.expect("it is free"));
+        assert!(called.elapsed() < minimum / 2, "the calls do not wait");
+        rival.status("dropped").await.expect("an answer");
+        tokio::time::sleep(TTL).await;
+        links[0].reset();
+        join_all(["released", "dropped"].map(async |name| {
+            drop(
+                rival
+                    .lock(name)
+                    .wait(2 * PLENTY)
+                    .await
+                    .expect("it comes free"),
+            );
+            assert!(
+                called.elapsed() >= minimum,
+                "{name}: {:?}",
+                called.elapsed()
+            );
+        }))
+        .await;
+    });
+}
+
 #[test]
 fn minimum_below_the_shortest_session_ends_in_time() {
     let server = Zookeeper::start_with(1, "minSessionTimeout=50000");

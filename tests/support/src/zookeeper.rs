@@ -85,7 +85,19 @@ impl Zookeeper {
         (zookeeper, format!("127.0.0.1:{port}"))
     }
 
+    /// Starts one server with room for some hundred megabytes of znodes.
+    pub fn start_large() -> Zookeeper {
+        let zookeeper = Zookeeper(Members::new(1));
+        zookeeper.launch_with(0, "", &["-Xmx1g"]);
+        zookeeper.await_leader();
+        zookeeper
+    }
+
     fn launch(&self, index: usize, setting: &str) {
+        self.launch_with(index, setting, &[]);
+    }
+
+    fn launch_with(&self, index: usize, setting: &str, flags: &[&str]) {
         let file = |end: &str| self.dir.path().join(format!("{index}{end}"));
         let data = file("");
         std::fs::create_dir_all(&data).expect("a directory");
@@ -104,7 +116,7 @@ impl Zookeeper {
             config += &format!("server.{index}=127.0.0.1:{peers}:{election}\n");
         }
         std::fs::write(file(".cfg"), config).expect("a file");
-        let mut command = java("server.quorum.QuorumPeerMain");
+        let mut command = java("server.quorum.QuorumPeerMain", flags);
         command.arg(file(".cfg"));
         self.run(index, command);
     }
@@ -144,9 +156,14 @@ impl Zookeeper {
 
     /// Runs several commands in one session, and returns all that they print.
     pub fn script(&self, commands: &[&str]) -> String {
+        self.script_with(&[], commands)
+    }
+
+    /// Like `script`, with additional flags for the shell's JVM.
+    pub fn script_with(&self, flags: &[&str], commands: &[&str]) -> String {
         let file = self.dir.path().join("script");
         std::fs::write(&file, commands.join("\n") + "\nquit\n").expect("a file");
-        let mut command = java("ZooKeeperMain");
+        let mut command = java("ZooKeeperMain", flags);
         command.arg("-server").arg(&self.hosts()[0]);
         command.stdin(std::fs::File::open(file).expect("the script"));
         let output = command.output().expect("java");
@@ -154,7 +171,7 @@ impl Zookeeper {
     }
 
     fn try_command(&self, words: &[&str]) -> Result<String, String> {
-        let mut command = java("ZooKeeperMain");
+        let mut command = java("ZooKeeperMain", &[]);
         command.arg("-server").arg(&self.hosts()[0]).args(words);
         let output = command.output().expect("java");
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -198,8 +215,8 @@ impl Zookeeper {
     }
 }
 
-/// The command that runs the ZooKeeper class `class`.
-fn java(class: &str) -> Command {
+/// The command that runs the ZooKeeper class `class`, with further `flags` for the JVM.
+fn java(class: &str, flags: &[&str]) -> Command {
     let jars = std::env::var("QUORUMLOCK_ZOOKEEPER").unwrap_or_else(|_| JARS.into());
     let jars = NAMES.map(|name| Path::new(&jars).join(format!("{name}.jar")));
     let mut command = Command::new("java");
@@ -212,6 +229,7 @@ fn java(class: &str) -> Command {
         "-XX:TieredStopAtLevel=1",
     ]);
     command
+        .args(flags)
         .arg("-cp")
         .arg(std::env::join_paths(jars).expect("paths"));
     command.arg(format!("org.apache.zookeeper.{class}"));

@@ -210,3 +210,51 @@ fn readers_keep_the_lock_for_their_longest_minimum() {
         assert!((least..65_000).contains(&left), "{minimum}: {left} ms");
     }
 }
+
+#[test]
+fn command_stays_until_at_least_fits_a_zookeeper_session() {
+    let server = Zookeeper::start_with(1, "maxSessionTimeout=6000");
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = |args: &[&str]| {
+        let mut command = command(dir.path(), args);
+        command.env(
+            "QUORUMLOCK_NODES",
+            format!("zookeeper://{}", server.hosts()[0]),
+        );
+        command.env("QUORUMLOCK_TTL", "4s");
+        command.env("QUORUMLOCK_NODE_TIMEOUT", "1500ms");
+        Running::start(command)
+    };
+    assert_eq!(
+        start(&["run", "--wait", "20s", "warm", "true"])
+            .finish()
+            .code(),
+        0
+    );
+    let began = std::time::Instant::now();
+    let done = start(&["run", "--at-least", "10s", "job", "true"]).finish();
+    assert_eq!((done.code(), &*done.err), (0, ""), "{done:?}");
+    assert_eq!(
+        start(&["run", "--wait", "20s", "job", "true"])
+            .finish()
+            .code(),
+        0
+    );
+    assert!(began.elapsed() >= Duration::from_secs(10));
+
+    // A signal ends the stay, and the job's status counts.
+    let staying = start(&["run", "--at-least", "60s", "stopped", "true"]);
+    let is_kept = || {
+        start(&["status", "stopped"])
+            .finish()
+            .out
+            .contains("done, kept")
+    };
+    assert!(eventually(LIMIT, is_kept));
+    staying.signal(libc::SIGTERM);
+    let done = staying.finish();
+    assert!(
+        done.code() == 0 && done.err.contains("maxSessionTimeout"),
+        "{done:?}"
+    );
+}

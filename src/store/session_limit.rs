@@ -1,0 +1,25 @@
+//! The longest time for which ZooKeeper keeps a lock without its client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+/// An ensemble's `maxSessionTimeout`. A connection learns it when a server shortens a session, and all clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SessionLimit {
+    /// Zero while the limit is unknown.
+    millis: Arc<AtomicU64>,
+}
+
+impl SessionLimit {
+    /// The limit, if it is known to be below `span`.
+    pub(crate) fn below(&self, span: Duration) -> Option<Duration> {
+        let limit = Duration::from_millis(self.millis.load(Relaxed));
+        (!limit.is_zero() && limit < span).then_some(limit)
+    }
+
+    #[cfg(feature = "zookeeper")]
+    pub(super) fn set(&self, limit: Duration) {
+        self.millis.store(limit.as_millis() as u64, Relaxed);
+    }
+}
