@@ -105,8 +105,13 @@ pub enum ForgetError {
     },
 }
 
-/// The number of marks that are read or deleted at a time. Extensions of this client's locks may queue behind them.
+/// The number of marks that are read at a time. Extensions of this client's locks may queue behind them.
 const BATCH: usize = 32;
+
+/// The most marks that are deleted at a time, and the most bytes of their names. Each deletion holds a lock, and a
+/// ZooKeeper session has room for only a few long names.
+const DELETIONS: usize = 64;
+const DELETION_BYTES: usize = 32 << 10;
 
 /// How many milliseconds the nodes' clocks may differ when deciding whether a mark is expired or dated in the future.
 const CLOCK_TOLERANCE: u64 = 1_000;
@@ -193,7 +198,9 @@ impl Client {
         // holding its lock.
         let forget =
             |name: Vec<u8>| async move { self.forget_if(&name, |mark| mark.expired).await };
-        let mut outcomes = stream::iter(expired).map(forget).buffer_unordered(BATCH);
+        let longest = expired.iter().map(Vec::len).fold(1, usize::max);
+        let at_once = (DELETION_BYTES / longest).clamp(1, DELETIONS);
+        let mut outcomes = stream::iter(expired).map(forget).buffer_unordered(at_once);
         while let Some(outcome) = outcomes.next().await {
             match outcome {
                 Ok(forgotten) => found.marks.extend(forgotten),
