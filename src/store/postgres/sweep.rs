@@ -134,7 +134,8 @@ impl Session {
     /// The settings and the statement of a sweep that pays for `rows` new rows.
     ///
     /// The time limit bounds the delay of the next batch. It also ends the sweep before another client's grant has given
-    /// up waiting for one of its rows.
+    /// up waiting for one of its rows. With poor statistics, the planner might read and sort a whole range of ids to find
+    /// the first few.
     fn sweep_statement(&self, rows: usize) -> String {
         let delete = format!(
             include_str!("sql/sweep.sql"),
@@ -145,7 +146,7 @@ impl Session {
         );
         format!(
             "SET LOCAL transaction_isolation = 'read committed';{SETTINGS};SET LOCAL search_path = {};\
-             SET LOCAL synchronous_commit = off;SET LOCAL statement_timeout = {};\n{delete}",
+             SET LOCAL enable_sort = off;SET LOCAL synchronous_commit = off;SET LOCAL statement_timeout = {};\n{delete}",
             self.table().schema,
             LOCK_TIMEOUT.as_millis(),
         )
