@@ -5,12 +5,14 @@ use std::collections::HashMap;
 use harness::rounds::{median, quantile};
 use harness::table::{header, number};
 
-use crate::contenders::{ALL, Contender, Language, RSLOCK};
+use crate::contenders::{ALL, Contender, Language, RELEASED, RSLOCK};
 use crate::figures::Figures;
 use crate::scenario::Scenario::{self, Free, Hung, Pausing, Processes, Single, Slow, Tasks};
 
 /// A scenario, and the key of one of its figures.
 type Case = (Scenario, &'static str);
+
+const SIZES: &str = "1 task | 64 tasks | 1,000 tasks";
 
 /// With fewer rounds, a quartile coincides with the median, and the ratio looks more certain than it is.
 const ROUNDS_FOR_QUARTILES: usize = 5;
@@ -30,30 +32,14 @@ impl Report {
     }
 
     pub fn print(&self, contenders: &[Contender]) {
-        let sizes = "1 task | 64 tasks | 1,000 tasks";
-        header("pairs a second", sizes);
+        header("pairs a second", SIZES);
         for Contender { name, .. } in contenders {
             let cells = [1, 64, 1_000].map(|tasks| self.cell((Free(tasks), "rate"), name));
             println!("| {name} | {} |", cells.join(" | "));
         }
 
-        header("relative to rslock (quartiles)", sizes);
-        for Contender { name, .. } in contenders {
-            let cells = [1, 64, 1_000].map(|tasks| {
-                let case = (Free(tasks), "rate");
-                match self.ratios(case, name, RSLOCK) {
-                    [_, ratio, _] if ratio.is_nan() || *name == RSLOCK => "–".to_owned(),
-                    [_, ratio, _] if self.values(case, name).len() < ROUNDS_FOR_QUARTILES => {
-                        format!("{ratio:.2}")
-                    }
-                    [low, ratio, high] => {
-                        format!("{ratio:.2} ({low:.2}–{high:.2})")
-                    }
-                }
-            });
-            println!("| {name} | {} |", cells.join(" | "));
-        }
-
+        self.print_ratios(contenders, RSLOCK);
+        self.print_ratios(&contenders[..1], RELEASED);
         self.print_profile(contenders);
 
         let columns = [
@@ -75,6 +61,25 @@ impl Report {
 
         self.print_other_workloads(contenders);
         self.print_best_peers(contenders);
+    }
+
+    fn print_ratios(&self, contenders: &[Contender], other: &'static str) {
+        header(&format!("relative to {other} (quartiles)"), SIZES);
+        for Contender { name, .. } in contenders {
+            let cells = [1, 64, 1_000].map(|tasks| {
+                let case = (Free(tasks), "rate");
+                match self.ratios(case, name, other) {
+                    [_, ratio, _] if ratio.is_nan() || *name == other => "–".to_owned(),
+                    [_, ratio, _] if self.values(case, name).len() < ROUNDS_FOR_QUARTILES => {
+                        format!("{ratio:.2}")
+                    }
+                    [low, ratio, high] => {
+                        format!("{ratio:.2} ({low:.2}–{high:.2})")
+                    }
+                }
+            });
+            println!("| {name} | {} |", cells.join(" | "));
+        }
     }
 
     fn print_profile(&self, contenders: &[Contender]) {
