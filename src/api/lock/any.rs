@@ -254,9 +254,13 @@ impl Search {
             granted => return granted,
         }
         let _slot = self.shared.sweep_slots.acquire().await;
-        let queue = self.current_queue();
-        if queue.is_some_and(|queue| queue.covers_the_pool(limit.now())) && refusal.is_retryable() {
-            // Other callers of this client are queued and will get any lock that is free, so a sweep would be useless.
+        // Other callers of this client are queued and will get the free locks, so a sweep would only overtake them. But a
+        // caller that cannot join them must look at the locks that they have not asked for.
+        if let Some(queue) = self.current_queue()
+            && queue.is_listening(limit.now())
+            && (!limit.has_passed() || queue.covers_the_pool())
+            && refusal.is_retryable()
+        {
             return Err(refusal.into_error());
         }
         // Another caller's sweep that began after this call has already tried every lock, so reuse its error.

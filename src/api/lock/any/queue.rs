@@ -90,11 +90,13 @@ impl Queue {
         !self.demand.is_met()
     }
 
-    /// Whether callers wait, and will get any lock that is free.
-    pub(super) fn covers_the_pool(&self, now: Instant) -> bool {
-        self.has_waiters()
-            && !self.demand.may_miss_a_lock(now)
-            && lock(&self.state).reach.is_whole_pool()
+    /// Whether callers wait, and will get any free lock that they have asked for.
+    pub(super) fn is_listening(&self, now: Instant) -> bool {
+        self.has_waiters() && !self.demand.may_miss_a_lock(now)
+    }
+
+    pub(super) fn covers_the_pool(&self) -> bool {
+        lock(&self.state).reach.is_whole_pool()
     }
 
     /// Lets the callers also wait for a lock that another caller of this client has just got.
