@@ -61,7 +61,7 @@ impl SkippedLeases {
         self.waiting == 0
     }
 
-    #[cfg(feature = "test-util")]
+    #[cfg(feature = "_simulation")]
     pub(super) fn len(&self) -> usize {
         self.nodes.iter().map(|queue| queue.grants.len()).sum()
     }

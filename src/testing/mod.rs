@@ -22,6 +22,7 @@
 //! ```
 
 mod audit;
+#[cfg(feature = "_simulation")]
 #[doc(hidden)]
 pub mod bare;
 mod client_faults;
@@ -29,6 +30,7 @@ mod clock;
 mod cluster;
 mod data;
 mod faults;
+#[cfg(feature = "_simulation")]
 #[doc(hidden)]
 pub mod fuzz;
 mod journal;
@@ -45,6 +47,7 @@ mod server;
 mod settings_script;
 mod sorted_sets;
 mod wall_clock;
+#[cfg(feature = "_simulation")]
 #[doc(hidden)]
 pub mod world;
 

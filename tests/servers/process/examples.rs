@@ -51,6 +51,7 @@ pub(super) fn program(name: &str) -> PathBuf {
 /// The features that this test was built with. Building an example with the same features reuses the compiled library.
 fn features() -> Vec<&'static str> {
     let all = [
+        ("_simulation", true),
         ("_standard-tier", true),
         ("etcd", cfg!(feature = "etcd")),
         ("fence-redis", cfg!(feature = "fence-redis")),
