@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{Either, join_all, select};
 use tokio::sync::oneshot;
 
 use super::core::Core;
@@ -37,12 +37,22 @@ pub(crate) struct Broadcaster {
     pub(crate) names: Arc<[Arc<str>]>,
     clock: Clock,
     pub(crate) node_timeout: Duration,
+    /// Why the client could not start, which is then the reply to every request.
+    refusal: Option<Arc<Fault>>,
 }
 
 impl Broadcaster {
     /// Starts the client's thread if it is not running.
     pub(crate) fn start(core: &Core) -> Result<Self, AcquireError> {
         Ok(Broadcaster::new(core, core.engine()?.downgrade()))
+    }
+
+    /// Like [`Broadcaster::start`], for calls that report faults instead of failing.
+    pub(crate) fn start_or_refuse(core: &Core) -> Self {
+        Broadcaster::start(core).unwrap_or_else(|error| Broadcaster {
+            refusal: Some(Fault::new(FaultKind::ConnectionLost, error.to_string()).into()),
+            ..Broadcaster::new(core, WeakHandle::default())
+        })
     }
 
     pub(crate) fn new(core: &Core, handle: WeakHandle) -> Self {
@@ -52,6 +62,7 @@ impl Broadcaster {
             names: Arc::clone(&core.source().names),
             clock: core.source().clock.clone(),
             node_timeout: timing.map_or(Duration::ZERO, |timing| timing.node_timeout()),
+            refusal: None,
         }
     }
 
@@ -104,11 +115,14 @@ impl Broadcaster {
         op: AdminOp,
         on_repeat: F,
     ) -> impl Future<Output = NodeReply> + use<F> {
-        let handle = self.handle.clone();
+        let (handle, refusal) = (self.handle.clone(), self.refusal.clone());
         let first = query(&handle, node, op.clone());
         // If a forced release was executed after all, a second one would free the next holder's lock.
         let is_repeatable = !matches!(op, AdminOp::ForceRelease(_));
         async move {
+            if let Some(fault) = refusal {
+                return Err(Fault::clone(&fault));
+            }
             match first.await {
                 Err(fault) if fault.is_after_idle() && is_repeatable => {
                     on_repeat();
@@ -117,6 +131,11 @@ impl Broadcaster {
                 reply => reply,
             }
         }
+    }
+
+    /// Runs `ask` for every node concurrently, and returns the results in the order of the nodes.
+    pub(crate) async fn on_each<F: Future>(&self, ask: impl Fn(usize) -> F) -> Vec<F::Output> {
+        join_all((0..self.names.len()).map(ask)).await
     }
 
     /// Sends `op` to every node immediately. The future returns the number of nodes that confirmed it, as soon as that

@@ -112,7 +112,7 @@ impl Client {
         let keys = self.keys(resource, AdminOp::ForceRelease).await?;
         self.notify_watchers(resource);
         let left_alone = self.count_other_holders(resource, &keys).await?;
-        let quorum = self.quorum();
+        let quorum = self.broadcaster().quorum();
         let failed = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
         let owners = verdict::owners(&keys);
         let most = owners.first().map_or(0, |(_, most)| *most);

@@ -109,11 +109,12 @@ impl Client {
         if self.core().settings().is_store() {
             return Vec::new();
         }
+        let broadcaster = &self.broadcaster();
         let op = AdminOp::Reports {
             topic,
             access: Access::Read,
         };
-        let replies = join_all(nodes.iter().map(|node| self.ask(node, op.clone()))).await;
+        let replies = join_all(nodes.iter().map(|node| broadcaster.send(node, op.clone()))).await;
         let lines = replies.into_iter().filter_map(|reply| match reply {
             Ok(AdminReply::Reports(lines)) => Some(lines),
             _ => None,
@@ -131,7 +132,13 @@ impl Client {
             return status;
         }
         let has_answered = |node: &usize| !matches!(status.nodes[*node].state, KeyState::Failed(_));
-        let nodes = self.quorum().all().iter().filter(has_answered).collect();
+        let nodes = self
+            .broadcaster()
+            .quorum()
+            .all()
+            .iter()
+            .filter(has_answered)
+            .collect();
         let key: Arc<[u8]> = key::lock_key(&self.core().settings().prefix, &status.resource).into();
         let waiters = self.clients_beside(Topic::Waiters(Arc::clone(&key)), nodes);
         let holders = async {
@@ -165,8 +172,14 @@ impl Client {
 
     /// Names the holders of the locks that have no default label.
     pub(super) async fn name_holders(&self, mut listing: Listing) -> Listing {
-        let has_answered = |node: &usize| !listing.faults.contains_key(&*self.names()[*node]);
-        let nodes = self.quorum().all().iter().filter(has_answered).collect();
+        let broadcaster = &self.broadcaster();
+        let has_answered = |node: &usize| !listing.faults.contains_key(&*broadcaster.names[*node]);
+        let nodes = broadcaster
+            .quorum()
+            .all()
+            .iter()
+            .filter(has_answered)
+            .collect();
         let locks = listing
             .locks
             .iter_mut()
@@ -186,9 +199,10 @@ impl Client {
 
     /// A lock's holder is the client that has attached it, or else the one that its stamp leads to.
     async fn find_holders(&self, mut locks: Vec<Unnamed<'_>>, nodes: NodeSet) {
+        let broadcaster = &self.broadcaster();
         // The holder of a kept lock has finished.
         locks.retain(|lock| lock.label != Some(KEPT));
-        let (mut reports, until) = (BTreeMap::new(), self.now().after(LISTING.time));
+        let (mut reports, until) = (BTreeMap::new(), broadcaster.now().after(LISTING.time));
         for batch in locks.chunks_mut(BATCH) {
             let mut buckets =
                 BTreeSet::from_iter(batch.iter().map(|lock| lock.owner.stamp.bucket()));
@@ -206,7 +220,7 @@ impl Client {
                 *lock.holder = attached
                     .or_else(|| ClientInfo::from_stamp(stamp, reports.get(&stamp.bucket())?));
             }
-            if self.now() >= until {
+            if broadcaster.now() >= until {
                 break;
             }
         }

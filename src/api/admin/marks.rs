@@ -179,18 +179,21 @@ impl Client {
         &self,
         prefix: impl AsRef<[u8]>,
     ) -> Result<Marks, ForgetError> {
+        let nodes = &self.broadcaster();
         let (prefix, now) = (prefix.as_ref(), self.store_now().await);
-        let searches = self.all(|node| self.find_expired(node, prefix, now)).await;
+        let searches = nodes
+            .on_each(|node| self.find_expired(node, prefix, now))
+            .await;
         let mut expired = BTreeSet::new();
         let mut faults = BTreeMap::new();
-        for (node, search) in self.names().iter().zip(searches) {
+        for (node, search) in nodes.names.iter().zip(searches) {
             match search {
                 Ok(names) => expired.extend(names),
                 Err(fault) => drop(faults.insert(node.to_string(), fault)),
             }
         }
         let mut found = Marks {
-            complete: faults.len() <= self.quorum().spare(),
+            complete: faults.len() <= nodes.quorum().spare(),
             faults,
             marks: Vec::new(),
         };
@@ -247,20 +250,25 @@ impl Client {
         resource: &[u8],
         is_wanted: fn(&Mark) -> bool,
     ) -> Result<Option<Mark>, ForgetError> {
+        let broadcaster = &self.broadcaster();
         let guard = self.lock(resource).acquire().await?;
         let key = self.mark_key(resource);
         let read = AdminOp::ReadRecord(key.clone());
-        let mut replies = self.all(|node| self.ask(node, read.clone())).await;
+        let mut replies = broadcaster
+            .on_each(|node| broadcaster.send(node, read.clone()))
+            .await;
         let now = self.store_now().await;
         let mark = DoneMark::latest(&replies).map(|mark| Mark::new(resource, mark, now));
         let mark = mark.filter(is_wanted);
         if mark.is_some() {
             let delete = AdminOp::DeleteRecord(key);
-            replies = self.all(|node| self.ask(node, delete.clone())).await;
+            replies = broadcaster
+                .on_each(|node| broadcaster.send(node, delete.clone()))
+                .await;
         }
         // A release that fails only makes the job wait longer.
         let _ = guard.release().await;
-        let mut nodes = self.names().iter().zip(replies);
+        let mut nodes = broadcaster.names.iter().zip(replies);
         match nodes.find_map(|(node, reply)| Some((node.to_string(), reply.err()?))) {
             Some((node, fault)) => Err(ForgetError::Unconfirmed { node, fault }),
             None => Ok(mark),
@@ -268,18 +276,19 @@ impl Client {
     }
 
     pub(super) async fn find_marks(&self, prefix: &[u8], limits: Limits) -> Marks {
+        let nodes = &self.broadcaster();
         let (names, ends) = self.scan(Scan::Marks, prefix, limits).await;
         let fits = names.len() <= limits.names;
         let names: Vec<_> = names.into_iter().take(limits.names).collect();
-        let until = self.now().after(limits.time);
+        let until = nodes.now().after(limits.time);
         let read = |node: usize| {
             let names = if ends[node].is_ok() { &names[..] } else { &[] };
             self.read_marks(node, names, until)
         };
-        let replies = self.all(read).await;
+        let replies = nodes.on_each(read).await;
 
         let (mut faults, mut whole) = (BTreeMap::new(), 0);
-        for ((node, end), replies) in self.names().iter().zip(ends).zip(&replies) {
+        for ((node, end), replies) in nodes.names.iter().zip(ends).zip(&replies) {
             match (end, replies.iter().find_map(|reply| reply.clone().err())) {
                 (Err(fault), _) | (_, Some(fault)) => drop(faults.insert(node.to_string(), fault)),
                 (Ok(true), None) if replies.len() == names.len() => whole += 1,
@@ -295,7 +304,7 @@ impl Client {
             Some(Mark::new(name, mark, now))
         };
         Marks {
-            complete: fits && whole >= self.quorum().needed(),
+            complete: fits && whole >= nodes.quorum().needed(),
             faults,
             marks: names.iter().enumerate().filter_map(mark).collect(),
         }
@@ -303,13 +312,14 @@ impl Client {
 
     /// Reads the marks of `names` from one node. Stops after a failure or at `until`, and then returns fewer replies.
     async fn read_marks(&self, node: usize, names: &[Vec<u8>], until: Instant) -> Vec<NodeReply> {
-        let read = |name: &Vec<u8>| self.ask(node, AdminOp::ReadRecord(self.mark_key(name)));
+        let nodes = &self.broadcaster();
+        let read = |name: &Vec<u8>| nodes.send(node, AdminOp::ReadRecord(self.mark_key(name)));
         let mut replies = Vec::with_capacity(names.len());
         for batch in names.chunks(BATCH) {
             let some = join_all(batch.iter().map(read)).await;
             let has_failed = some.iter().any(Result::is_err);
             replies.extend(some);
-            if has_failed || self.now() >= until {
+            if has_failed || nodes.now() >= until {
                 break;
             }
         }

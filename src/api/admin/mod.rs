@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{join_all, join3};
+use futures::future::join3;
 use sha1_smol::Sha1;
 
 use crate::api::broadcast::{Broadcaster, ReplyWait, key_state};
@@ -20,13 +20,11 @@ use crate::api::client::Client;
 use crate::api::jobs::last_run;
 use crate::api::refusal::refused;
 use crate::api::verdict::{self, read_until_settled};
-use crate::clock::Instant;
 use crate::config::check_resource;
-use crate::error::{AcquireError, ConfigError};
+use crate::error::ConfigError;
 use crate::proto::record::done_key;
 use crate::proto::reports::is_default_label;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
-use crate::quorum::Quorum;
 
 mod check;
 mod force;
@@ -157,7 +155,7 @@ impl Client {
             waiters: Vec::new(),
             last_run: None,
             waiting: None,
-            needed: self.quorum().needed(),
+            needed: self.broadcaster().quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
             nodes: self.named(keys),
@@ -180,7 +178,9 @@ impl Client {
         };
         let mut counts: Vec<_> = replies.into_iter().filter_map(count).collect();
         counts.sort_unstable();
-        counts.into_iter().nth_back(self.quorum().needed() - 1)
+        counts
+            .into_iter()
+            .nth_back(self.broadcaster().quorum().needed() - 1)
     }
 
     /// Returns every node's reply to `admin_op` about the key of `resource`.
@@ -193,33 +193,25 @@ impl Client {
         admin_op: fn(Vec<u8>) -> AdminOp,
     ) -> Result<Vec<KeyState>, ConfigError> {
         check_resource(resource).map_err(refused)?;
+        let nodes = &self.broadcaster();
         let admin_op = admin_op(key::lock_key(&self.core().settings().prefix, resource));
-        let answers = self.all(|node| self.ask(node, admin_op.clone())).await;
+        let answers = nodes
+            .on_each(|node| nodes.send(node, admin_op.clone()))
+            .await;
         let keys = answers.into_iter().map(key_state).collect();
         Ok(self.discount_restarted(keys).await)
     }
 
     async fn discount_restarted(&self, keys: Vec<KeyState>) -> Vec<KeyState> {
-        let faults = self.restart_faults().await;
+        let faults = self.broadcaster().restart_faults().await;
         let keys = keys.into_iter().zip(faults);
         keys.map(|(key, why)| verdict::discount_restarted(key, why))
             .collect()
     }
 
-    /// Returns a fault for each node that restarted recently, and so may have forgotten a lock.
-    async fn restart_faults(&self) -> Vec<Option<Fault>> {
-        match Broadcaster::start(self.core()) {
-            Ok(nodes) => nodes.restart_faults().await,
-            Err(_) => vec![None; self.names().len()],
-        }
-    }
-
     /// Returns every node's reply to `read`. Once a quorum has answered, the other nodes get one node timeout.
     async fn read_promptly(&self, read: AdminOp) -> Vec<Result<AdminReply, Fault>> {
-        let nodes = match Broadcaster::start(self.core()) {
-            Ok(nodes) => nodes,
-            Err(error) => return vec![Err(unusable(error)); self.names().len()],
-        };
+        let nodes = self.broadcaster();
         let replies = nodes.gather(&read, ReplyWait::AfterQuorumConnected);
         let late = || {
             let millis = nodes.node_timeout.as_millis();
@@ -230,31 +222,9 @@ impl Client {
         replies.map(|reply| reply.unwrap_or_else(late)).collect()
     }
 
-    /// Runs `ask` for every node concurrently, and returns the results in the order of the nodes.
-    async fn all<F: Future>(&self, ask: impl Fn(usize) -> F) -> Vec<F::Output> {
-        join_all((0..self.quorum().nodes()).map(ask)).await
-    }
-
-    /// Sends one operation to one node.
-    ///
-    /// # Errors
-    /// The node did not answer, or answered with an error.
-    async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
-        let nodes = Broadcaster::start(self.core()).map_err(unusable)?;
-        nodes.send(node, admin_op).await
-    }
-
-    /// The names of the nodes, in configuration order.
-    fn names(&self) -> &[Arc<str>] {
-        &self.core().source().names
-    }
-
-    fn now(&self) -> Instant {
-        self.core().source().clock.now()
-    }
-
-    fn quorum(&self) -> Quorum {
-        Quorum::of(self.names().len())
+    /// The handle by which these calls reach the nodes. If the client cannot start, each node reports that as its fault.
+    fn broadcaster(&self) -> Broadcaster {
+        Broadcaster::start_or_refuse(self.core())
     }
 
     fn named(&self, mut keys: Vec<KeyState>) -> Vec<NodeKey> {
@@ -267,23 +237,29 @@ impl Client {
             node: name.to_string(),
             state,
         };
-        self.names().iter().zip(keys).map(node).collect()
+        self.core()
+            .source()
+            .names
+            .iter()
+            .zip(keys)
+            .map(node)
+            .collect()
     }
 
     /// See [`Status::fingerprint`].
     fn fingerprint(&self) -> String {
         // The name of a node that is a cluster lists all its members, separated by commas. Split it, so that their
         // order does not matter.
-        let names = self.names().iter().flat_map(|name| name.split(','));
+        let names = self
+            .core()
+            .source()
+            .names
+            .iter()
+            .flat_map(|name| name.split(','));
         let namespace = self.core().settings().store().and_then(|it| it.namespace());
         let mut names: Vec<_> = names.map(str::to_owned).chain(namespace).collect();
         names.sort_unstable();
         let digest = Sha1::from(names.join("\n") + "\n").digest();
         digest.to_string().chars().take(8).collect()
     }
-}
-
-/// The fault of each node if the client cannot start.
-fn unusable(error: AcquireError) -> Fault {
-    Fault::new(FaultKind::ConnectionLost, error.to_string())
 }

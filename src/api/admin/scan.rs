@@ -54,10 +54,11 @@ impl Client {
         prefix: &[u8],
         limits: Limits,
     ) -> (BTreeSet<Vec<u8>>, Vec<End>) {
+        let nodes = &self.broadcaster();
         let scan_node = |node| async move {
-            let until = self.now().after(limits.time);
+            let until = nodes.now().after(limits.time);
             let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
-            while names.len() <= limits.names && bytes <= MAX_BYTES && self.now() < until {
+            while names.len() <= limits.names && bytes <= MAX_BYTES && nodes.now() < until {
                 let Page { names: found, next } = match self.page(node, scan, prefix, from).await {
                     Ok(page) => page,
                     Err(fault) => return (names, Err(fault)),
@@ -71,7 +72,7 @@ impl Client {
             }
             (names, Ok(false))
         };
-        let (names, ends): (Vec<_>, _) = self.all(scan_node).await.into_iter().unzip();
+        let (names, ends): (Vec<_>, _) = nodes.on_each(scan_node).await.into_iter().unzip();
         (names.into_iter().flatten().collect(), ends)
     }
 
@@ -89,7 +90,7 @@ impl Client {
             Scan::Locks => AdminOp::List { start, from },
             Scan::Marks => AdminOp::ListMarks { start, from },
         };
-        let (keys, next) = match self.ask(node, op).await? {
+        let (keys, next) = match self.broadcaster().send(node, op).await? {
             AdminReply::Names { names, next } => (names, next),
             AdminReply::MarkKeys { keys, next } => (keys, next),
             _ => return Err(FaultKind::Protocol.into()),

@@ -16,13 +16,14 @@ const REMEDY: &str = "give all clients one value, or unrelated applications a pr
 impl Client {
     /// The findings about other clients. `report` has the nodes' measurements.
     pub(super) async fn other_clients(&self, report: &Report) -> Vec<Finding> {
-        let Some(mut ours) = self.core().settings().shared(self.names()) else {
+        let nodes = &self.broadcaster();
+        let Some(mut ours) = self.core().settings().shared(&nodes.names) else {
             return Vec::new();
         };
         for (member, node) in ours.nodes.iter_mut().zip(&report.nodes) {
             member.set_run_id(node.run_id.as_deref());
         }
-        let views = self.all(|node| self.view_of(node, report)).await;
+        let views = nodes.on_each(|node| self.view_of(node, report)).await;
         let mut findings = self.missing_nodes(report).await.findings(report);
         for found in ours.disagreements(&views) {
             // The time is rounded up, so that the next check is not too early.
@@ -53,7 +54,8 @@ impl Client {
         if measured.fault.is_some() {
             return NodeView::default();
         }
-        let Ok(AdminReply::Settings(entries)) = self.ask(node, AdminOp::Settings(None)).await
+        let Ok(AdminReply::Settings(entries)) =
+            self.broadcaster().send(node, AdminOp::Settings(None)).await
         else {
             return NodeView::default();
         };

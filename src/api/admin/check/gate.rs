@@ -98,7 +98,7 @@ impl Client {
         mut progress: impl FnMut(&Finding, Option<Duration>),
     ) -> Result<Report, AcquireError> {
         let settings = self.core().settings();
-        let has_spare = self.quorum().spare() > 0;
+        let has_spare = self.broadcaster().quorum().spare() > 0;
         let has_witnesses = settings.nodes.iter().any(|node| node.topology.is_some());
         if settings.is_store() || !has_spare && !has_witnesses {
             let problem = "a restart can be checked only for Sentinel, Cluster, or three or more Redis or Valkey nodes";
@@ -106,7 +106,7 @@ impl Client {
         }
         let nodes = Broadcaster::start(self.core())?;
         nodes.handle.send(Command::Prepare);
-        let (started, mut steady_since) = (self.now(), self.now());
+        let (started, mut steady_since) = (nodes.now(), nodes.now());
         let (mut processes, mut exposed) = (Vec::new(), None);
         loop {
             let mut report = self.check().await;
@@ -115,9 +115,9 @@ impl Client {
             let was_disturbed = !report.all_serve || !processes.is_empty() && serving != processes;
             let has_listed = exposed.is_some();
             if serving != processes {
-                (processes, steady_since, exposed) = (serving, self.now(), None);
+                (processes, steady_since, exposed) = (serving, nodes.now(), None);
             }
-            let steady = self.now().since(steady_since);
+            let steady = nodes.now().since(steady_since);
             // A short wait is exceeded until a node fails or restarts, or until the second listing, because the first one
             // also shows locks in the middle of their acquisition or release. Some obstacles prevent every listing, so
             // the excess has a time limit too.
@@ -137,7 +137,7 @@ impl Client {
             report.may_restart = Some(verdict.is_ok());
             let mut findings = match verdict {
                 Ok(notes) => [topology::indispensable(&report), notes].concat(),
-                Err(obstacle) if may_give_up && self.now().since(started) >= wait => {
+                Err(obstacle) if may_give_up && nodes.now().since(started) >= wait => {
                     vec![obstacle.finding]
                 }
                 Err(obstacle) => {
@@ -164,15 +164,16 @@ impl Client {
         steady: Duration,
         exposed: &mut Option<Leases>,
     ) -> Result<Vec<Finding>, Obstacle> {
+        let nodes = &self.broadcaster();
         let listing = self.list_within(b"", LISTING).await;
         // A lease may be missing only because a node has failed since the check, and would never be looked for again.
         if !listing.complete && listing.faults.values().any(|why| !why.is_permanent()) {
             return Err(unreadable("the locks"));
         }
-        let Some(ours) = self.core().settings().shared(self.names()) else {
+        let Some(ours) = self.core().settings().shared(&nodes.names) else {
             return Err(unreadable("the clients' settings"));
         };
-        let views = self.all(|node| self.view_of(node, report)).await;
+        let views = nodes.on_each(|node| self.view_of(node, report)).await;
         let entries: Vec<_> = views
             .iter()
             .flat_map(|view| view.entries.iter().flatten())

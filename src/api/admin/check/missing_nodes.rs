@@ -16,9 +16,10 @@ pub(super) struct MissingNodes(Vec<Vec<ClientReport>>);
 
 impl Client {
     pub(super) async fn missing_nodes(&self, report: &Report) -> MissingNodes {
+        let broadcaster = &self.broadcaster();
         let is_asked =
-            |node: &usize| self.quorum().spare() > 0 && report.nodes[*node].fault.is_none();
-        let nodes = self.quorum().all().iter().filter(is_asked).collect();
+            |node: &usize| broadcaster.quorum().spare() > 0 && report.nodes[*node].fault.is_none();
+        let nodes = broadcaster.quorum().all().iter().filter(is_asked).collect();
         MissingNodes(self.read_reports(Topic::MissingNodes, nodes).await)
     }
 }

@@ -90,13 +90,14 @@ impl Client {
     /// The command needs this, because its grace grows with a TTL that the report proposes.
     #[doc(hidden)]
     pub async fn check_with_grace_rule(&self, rule: impl Fn(Duration) -> Duration) -> Report {
+        let nodes = &self.broadcaster();
         let grace = rule(
             self.lock("check")
                 .auto_extend(true)
                 .notice()
                 .unwrap_or_default(),
         );
-        let mut measurements = self.all(|node| self.measure(node)).await;
+        let mut measurements = nodes.on_each(|node| self.measure(nodes, node)).await;
         // Read the nodes' states only after the measurements, when each node has either answered or failed.
         for (measurement, status) in measurements.iter_mut().zip(self.nodes().await) {
             measurement.report.no_vote = status.no_vote;

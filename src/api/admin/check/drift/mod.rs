@@ -75,75 +75,73 @@ impl Client {
             return Err(ConfigError::new(problem, "ask the time daemons of the hosts").into());
         }
         let nodes = Broadcaster::start(self.core())?;
-        let series = self.all(|node| self.watch_clock(&nodes, node, span)).await;
+        let series = nodes.on_each(|node| watch_clock(&nodes, node, span)).await;
         if self.core().is_closed() {
             return Err(AcquireError::Closed);
         }
-        Ok(DriftReport::new(settings, span, self.names(), series))
-    }
-
-    /// Returns the readings of `span`, and the node's fault if it has not answered at the start or at the end.
-    async fn watch_clock(
-        &self,
-        nodes: &Broadcaster,
-        node: usize,
-        span: Duration,
-    ) -> (Vec<Reading>, Option<Fault>) {
-        // The first request also waits for the connection, so its reading is of no use.
-        if let Err(fault) = self.read_clock(node).await {
-            return (Vec::new(), Some(fault));
-        }
-        let until = self.now().after(span);
-        let mut readings = Vec::new();
-        loop {
-            let outcome = self
-                .read_clock(node)
-                .await
-                .map(|reading| readings.push(reading));
-            let pause = until.since(self.now()).min(span / PAUSES);
-            if pause.is_zero() || nodes.sleep(pause).await.is_err() {
-                return (readings, outcome.err());
-            }
-        }
+        Ok(DriftReport::new(settings, span, &nodes.names, series))
     }
 
     /// Estimates a node's rate from the `readings` of the plain check. It takes more of them until the rate is certainly
     /// within the allowance, or they cover [`GLANCE`].
     pub(super) async fn glance_at_clock(
         &self,
+        nodes: &Broadcaster,
         node: usize,
         mut readings: Vec<Reading>,
     ) -> Option<Bounds> {
-        let covered = self.now().since(readings.first()?.sent);
+        let covered = nodes.now().since(readings.first()?.sent);
         // A manual clock stands still, so a sleep would never end.
         if !covered.is_zero() && covered < GLANCE {
-            let nodes = Broadcaster::start(self.core()).ok()?;
             let allowed = self.core().settings().allowed_rate();
             let read_on = async {
                 while clock_rate::sustained(&readings).is_none_or(|rate| rate.at_most() > allowed)
                     && nodes.sleep(GLANCE_PAUSE).await.is_ok()
                 {
-                    readings.extend(self.read_clock(node).await);
+                    readings.extend(read_clock(nodes, node).await);
                 }
             };
             select(pin!(read_on), pin!(nodes.sleep(GLANCE - covered))).await;
         }
         clock_rate::sustained(&readings)
     }
+}
 
-    async fn read_clock(&self, node: usize) -> Result<Reading, Fault> {
-        let sent = self.now();
-        let AdminReply::Time(Some(time)) = self.ask(node, AdminOp::Time).await? else {
-            return Err(Fault::new(
-                FaultKind::ServerError,
-                "it does not tell its time",
-            ));
-        };
-        let received = self.now();
-        Ok(Reading {
-            sent,
-            received,
-            time,
-        })
+/// Returns the readings of `span`, and the node's fault if it has not answered at the start or at the end.
+async fn watch_clock(
+    nodes: &Broadcaster,
+    node: usize,
+    span: Duration,
+) -> (Vec<Reading>, Option<Fault>) {
+    // The first request also waits for the connection, so its reading is of no use.
+    if let Err(fault) = read_clock(nodes, node).await {
+        return (Vec::new(), Some(fault));
     }
+    let until = nodes.now().after(span);
+    let mut readings = Vec::new();
+    loop {
+        let outcome = read_clock(nodes, node)
+            .await
+            .map(|reading| readings.push(reading));
+        let pause = until.since(nodes.now()).min(span / PAUSES);
+        if pause.is_zero() || nodes.sleep(pause).await.is_err() {
+            return (readings, outcome.err());
+        }
+    }
+}
+
+async fn read_clock(nodes: &Broadcaster, node: usize) -> Result<Reading, Fault> {
+    let sent = nodes.now();
+    let AdminReply::Time(Some(time)) = nodes.send(node, AdminOp::Time).await? else {
+        return Err(Fault::new(
+            FaultKind::ServerError,
+            "it does not tell its time",
+        ));
+    };
+    let received = nodes.now();
+    Ok(Reading {
+        sent,
+        received,
+        time,
+    })
 }
