@@ -13,7 +13,7 @@ use crate::error::ConfigError;
 static LOGGED: [AtomicU64; 64] = [const { AtomicU64::new(0) }; 64];
 
 /// Logs `error`, unless its cause was logged before, and returns it.
-pub(super) fn refused(error: ConfigError) -> ConfigError {
+pub(crate) fn refused(error: ConfigError) -> ConfigError {
     // The value and the problem may differ with each call.
     let hasher = BuildHasherDefault::<DefaultHasher>::new();
     let cause = hasher.hash_one((error.setting(), error.remedy())) | 1;

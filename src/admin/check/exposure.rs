@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::gate::Obstacle;
 use super::report::Finding;
-use crate::api::admin::text::short;
-use crate::api::admin::{Listed, OwnerId};
+use crate::admin::text::short;
+use crate::admin::{Listed, OwnerId};
 use crate::error::Printable;
 use crate::proto::shared_settings::{Entry, SharedSettings};
 use crate::quorum::Quorum;

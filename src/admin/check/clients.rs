@@ -5,7 +5,7 @@ use std::time::Duration;
 use humantime::format_duration;
 
 use super::report::{Finding, Report};
-use crate::api::admin::scan::SAMPLE;
+use crate::admin::scan::SAMPLE;
 use crate::api::client::Client;
 use crate::error::Printable;
 use crate::proto::shared_settings::{NodeView, SharedSettings};

@@ -1,6 +1,6 @@
 //! What the plain check says about the clocks' rates.
 
-use crate::api::admin::check::measure::Measurement;
+use crate::admin::check::measure::Measurement;
 use crate::config::Settings;
 use crate::proto::{Finding, Severity};
 
@@ -8,7 +8,7 @@ use crate::proto::{Finding, Severity};
 /// gross rate, such as chrony's 8 %.
 const GROSS: f64 = 0.05;
 
-pub(in crate::api::admin::check) fn findings(
+pub(in crate::admin::check) fn findings(
     settings: &Settings,
     measurements: &[Measurement],
 ) -> Vec<Finding> {

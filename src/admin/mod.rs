@@ -1,14 +1,15 @@
-//! The calls for operators: lock status, listing, health check and forced release.
-//!
-//! ```text
-//!   status, list, force_release ─┐                      ┌─► api/verdict.rs: what the keys mean by quorum
-//!                                ├─ Command::Query × N ─┤
-//!   check ───────────────────────┘                      └─► check/findings.rs: what should be fixed
-//! ```
-//!
-//! All nodes are queried concurrently, over the client's own connections. A lock's state is derived from their replies.
-//! The engine only says which nodes have restarted, and so may have lost a key. The evaluation does no I/O. `table.rs`
-//! prints the results.
+//! The result types of the administrative calls: [`Client::status`], [`Client::list`], [`Client::force_release`]
+//! and [`Client::check`].
+
+// ```text
+//   status, list, force_release ─┐                      ┌─► api/verdict.rs: what the keys mean by quorum
+//                                ├─ Command::Query × N ─┤
+//   check ───────────────────────┘                      └─► check/findings.rs: what should be fixed
+// ```
+//
+// All nodes are queried concurrently, over the client's own connections. A lock's state is derived from their replies.
+// The engine only says which nodes have restarted, and so may have lost a key. The evaluation does no I/O. `table.rs`
+// prints the results.
 
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 use humantime::format_rfc3339_seconds;
 
 use super::report::{Finding, Report};
-use crate::api::admin::marks::Mark;
-use crate::api::admin::scan::SAMPLE;
+use crate::admin::marks::Mark;
+use crate::admin::scan::SAMPLE;
 use crate::api::client::Client;
 use crate::error::Printable;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::remedies::on_replicas_too;
 use super::report::{Finding, NodeReport, Severity};
 use super::topology::locator;
-use crate::api::admin::text::short;
+use crate::admin::text::short;
 use crate::config::Settings;
 use crate::proto::Locator;
 use crate::quorum::{Quorum, RestartGuard, Timing};

@@ -4,9 +4,9 @@ use std::iter::successors;
 use std::time::Duration;
 
 use super::{is_needed, tolerated_outage};
-use crate::api::admin::check::report::{Finding, NodeReport};
-use crate::api::admin::check::topology::locator;
-use crate::api::admin::text::short;
+use crate::admin::check::report::{Finding, NodeReport};
+use crate::admin::check::topology::locator;
+use crate::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::Locator;
 use crate::quorum::Timing;
@@ -43,7 +43,7 @@ fn outage(settings: &Settings, node: &NodeReport) -> Option<(Duration, String)> 
 
 /// Compares the TTL with the slowest failover of a primary that all locks need. `grace` gives a holder's grace from the
 /// [notice](crate::Lock::notice) of its lock. Returns `None` if there is no such failover, or its length cannot be read.
-pub(in crate::api::admin::check) fn finding(
+pub(in crate::admin::check) fn finding(
     settings: &Settings,
     nodes: &[NodeReport],
     grace: impl Fn(Duration) -> Duration,

@@ -7,7 +7,7 @@ use super::check::report::{Finding, NodeReport, Report};
 use super::list::Truncation;
 use super::status::causes;
 use super::{ClientInfo, ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
-use crate::api::admin::text::{abbreviate, coarse, cut, short};
+use crate::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
 use crate::proto::reports::Identity;
 

@@ -6,7 +6,7 @@ use super::measure::Measurement;
 use super::remedies::{self, on_replicas_too};
 use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
 use super::{drift, failover, restarts, topology, versions};
-use crate::api::admin::text::short;
+use crate::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind, NoVote};
 use crate::quorum::Quorum;

@@ -1,6 +1,6 @@
 //! What `check` says about a node whose certificate is not fully verified.
 
-use crate::api::admin::check::report::Finding;
+use crate::admin::check::report::Finding;
 use crate::net::tls::TlsVerify;
 
 /// Returns a finding if `level` skips a part of the certificate verification. Its severity is only a note, because the

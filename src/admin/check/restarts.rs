@@ -1,7 +1,7 @@
 //! Findings about the effect that restarts of independent nodes would have on locks, with the client's settings.
 
 use super::report::{Finding, NodeReport, Severity};
-use crate::api::admin::text::short;
+use crate::admin::text::short;
 use crate::api::core::probe_rule;
 use crate::config::{Settings, show};
 use crate::proto::register::origin_key;
