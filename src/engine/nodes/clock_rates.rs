@@ -1,8 +1,8 @@
 //! Tells the operator how much of the drift allowance the nodes' clocks use. No decision depends on it.
 
-use crate::engine::log_event::LogEvent;
-use crate::engine::meters::Meter;
 use crate::engine::outbox::Outbox;
+use crate::engine::reporting::log_event::LogEvent;
+use crate::engine::reporting::meters::Meter;
 use crate::engine::spec::EngineConfig;
 use crate::quorum::NodeSet;
 use crate::quorum::clock_rate::{self, RateTracker, Reading, WARN_SHARE};

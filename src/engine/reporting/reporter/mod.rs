@@ -16,12 +16,12 @@ use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::command::Command;
-use super::common::CommonState;
-use super::id::LockId;
-use super::spec::ReporterConfig;
-use super::table::LockTable;
 use crate::clock::Instant;
+use crate::engine::command::Command;
+use crate::engine::common::CommonState;
+use crate::engine::id::LockId;
+use crate::engine::spec::ReporterConfig;
+use crate::engine::table::LockTable;
 use crate::proto::reports::{Access, ClientReport, Topic};
 use crate::proto::shared_settings::Announcement;
 use crate::proto::{AdminOp, Event, Op, RequestId};
@@ -40,7 +40,7 @@ const MIN_HOLD: Duration = Duration::from_secs(3);
 /// unless the table was once far larger: a search also visits its vacant slots.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
 
-pub(super) struct Reporter {
+pub(in crate::engine) struct Reporter {
     writer: Writer,
     /// When to search the leases, or `None` while there are none.
     search_at: Option<Instant>,
@@ -51,7 +51,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(config: ReporterConfig) -> Self {
+    pub(in crate::engine) fn new(config: ReporterConfig) -> Self {
         let jitter = SmallRng::seed_from_u64(config.client);
         Reporter {
             writer: Writer { config, jitter },
@@ -63,7 +63,12 @@ impl Reporter {
         }
     }
 
-    pub(super) fn on_command(&mut self, command: &Command, table: &mut LockTable, now: Instant) {
+    pub(in crate::engine) fn on_command(
+        &mut self,
+        command: &Command,
+        table: &mut LockTable,
+        now: Instant,
+    ) {
         match command {
             Command::Query { admin_op, .. } => labels::on_query(admin_op, table, now),
             // The check for a restart prepares its client, and must not report itself.
@@ -73,7 +78,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn on_event(
+    pub(in crate::engine) fn on_event(
         &mut self,
         node: usize,
         event: &Event,
@@ -122,7 +127,12 @@ impl Reporter {
     }
 
     /// Sends what is due. It runs in every step, so that no change of a node's state can be overlooked.
-    pub(super) fn poll(&mut self, table: &mut LockTable, common: &mut CommonState, now: Instant) {
+    pub(in crate::engine) fn poll(
+        &mut self,
+        table: &mut LockTable,
+        common: &mut CommonState,
+        now: Instant,
+    ) {
         if common.leases == 0 {
             self.search_at = None;
         } else if *self.search_at.get_or_insert(now.after(MIN_HOLD)) <= now {
@@ -136,7 +146,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
+    pub(in crate::engine) fn next_timeout(&self) -> Option<Instant> {
         let times = [
             self.search_at,
             self.labels.due(),
