@@ -2,7 +2,7 @@
 
 use std::mem::discriminant;
 
-use super::{Cause, Fault, FaultKind, NoVote, NodeStatus, Reason};
+use super::{Cause, Fault, FaultKind, NoVote, NodeStatus, Reason, Source};
 
 /// Groups nodes by their faults, in the order of each fault's first appearance. No group is empty.
 pub(crate) fn group_alike<'a, T>(
@@ -40,7 +40,7 @@ fn are_alike(one: &Fault, other: &Fault) -> bool {
 }
 
 /// Appends the names of the other nodes that have `fault` to the description of the first.
-fn with_others(first: String, fault: &Fault, others: &[&str]) -> String {
+fn with_others(first: String, fault: &Fault, others: &[String]) -> String {
     if others.is_empty() {
         return first;
     }
@@ -52,12 +52,23 @@ fn with_others(first: String, fault: &Fault, others: &[&str]) -> String {
 }
 
 impl Fault {
+    /// Where an operator must look: the address of the server, if Sentinel or Cluster has named one, or else `node`.
+    pub(crate) fn place(&self, node: &str) -> String {
+        match self.server().and_then(Source::address) {
+            Some(address) => address.to_string(),
+            None => node.to_owned(),
+        }
+    }
+
     /// Describes each distinct fault of these nodes once, as in "a: connection refused; likewise b, c".
     #[doc(hidden)]
     pub fn describe_all<'a>(faults: impl IntoIterator<Item = (&'a str, &'a Fault)>) -> Vec<String> {
         let describe = |group: Vec<(&str, &Fault)>| {
             let (first, fault) = group[0];
-            let others: Vec<_> = group[1..].iter().map(|(node, _)| *node).collect();
+            let others: Vec<_> = group[1..]
+                .iter()
+                .map(|(node, fault)| fault.place(node))
+                .collect();
             with_others(format!("{first}: {fault}"), fault, &others)
         };
         group_alike(faults).into_iter().map(describe).collect()
@@ -74,7 +85,10 @@ impl NodeStatus {
             .collect();
         let describe = |group: Vec<(&NodeStatus, &Fault)>| {
             let (first, fault) = group[0];
-            let others: Vec<_> = group[1..].iter().map(|(node, _)| node.name()).collect();
+            let others: Vec<_> = group[1..]
+                .iter()
+                .map(|(node, fault)| fault.place(node.name()))
+                .collect();
             with_others(first.to_string(), fault, &others)
         };
         let groups = group_alike(faults.iter().map(|(node, fault)| (*node, fault)));
