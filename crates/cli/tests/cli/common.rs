@@ -99,8 +99,9 @@ impl Site {
         let start = key(resource).into_bytes();
         let left = || {
             let mut keys = probe.all_keys().into_iter();
-            // Ignore the leader record, which is meant to outlive its lock and expires by itself.
-            let outlives = |key: &[u8]| stays(key) || key.ends_with(b"}:leader");
+            // Ignore the leader record and the tombstone, which are meant to outlive their lock and expire by themselves.
+            let outlives =
+                |key: &[u8]| stays(key) || key.ends_with(b"}:leader") || key.ends_with(b"}:forced");
             keys.find(|(_, key)| key.starts_with(&start) && !outlives(key))
         };
         let gone = eventually(within, || left().is_none());
