@@ -53,10 +53,11 @@ fn compose_file_has_five_independent_nodes() {
     }
     let image = common["image"].as_str().unwrap();
     let (_, tag) = image.split_once(':').unwrap();
+    // A minor version's tag gets the security fixes.
     assert_eq!(
         tag.matches('.').count(),
-        2,
-        "{image} is not pinned to a patch version"
+        1,
+        "{image} does not follow a minor version"
     );
     let urls = cluster(7101, "", "urls").unwrap();
     for (n, url) in (1..=5).zip(urls.split(',')) {
