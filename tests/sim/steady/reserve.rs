@@ -140,9 +140,10 @@ fn recovered_node_gets_its_expired_keys_back_in_time() {
     let service = Service::start(&world, Load::Held);
     let (fault, demand) = (Fault::Slow(0.25), 290.0);
     fault.apply(&world.server(0), 0, demand);
-    run(&world, ms(90_000));
-    // The node then serves 2.5 times the load. With less, or at an unlucky moment, it cannot restore all keys in time.
-    fault.end(&world.server(0), 1.25 * demand);
+    run(&world, ms(93_400));
+    // The node then serves 2.8 times the load, because a restoring extension also names the tombstone and the register.
+    // With less, or at about every second moment, it cannot restore all keys in time.
+    fault.end(&world.server(0), 1.4 * demand);
     (3..5).for_each(|node| world.server(node).kill());
     run(&world, ms(20_000));
     assert_eq!(service.lost.take(), [""; 0]);
