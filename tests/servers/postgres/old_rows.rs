@@ -133,6 +133,22 @@ fn sweeps_are_small_and_in_proportion() {
     assert!(rows(&server, "{old/") >= 5000 - 1600);
 }
 
+/// A client that was suspended for 30 hours proposes its old time. Larger tokens may have been deleted since.
+#[test]
+fn stale_proposal_is_replaced_by_the_servers_time() {
+    let server = server();
+    block_on(take(&client(&server.url("postgres")), "table"));
+    let grant = include_str!("../../../src/store/postgres/sql/grant.sql");
+    let token_of = |time: &str| format!("floor(extract(epoch FROM {time}))::bigint * 1048576");
+    let stale = token_of("now() - interval '30 hours'");
+    server.psql(&format!(
+        "PREPARE take AS {grant}; EXECUTE take('{{stale}}', '{{owner}}', '{{1000}}', ARRAY[{stale}], '{{0}}')"
+    ));
+    let recent = token_of("now() - interval '1 minute'");
+    let is_recent = format!("SELECT token > {recent} FROM quorumlock_lease WHERE name = 'stale'");
+    assert_eq!(server.psql(&is_recent), "t");
+}
+
 #[test]
 fn needed_rows_stay_and_tokens_grow() {
     let server = server();
