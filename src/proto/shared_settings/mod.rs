@@ -138,6 +138,11 @@ impl Entry {
         (is_later && theirs.has_restart_guard()).then_some(theirs.restart_delay)
     }
 
+    /// Accounts for time that has passed since the record was read.
+    pub(crate) fn age(&mut self, passed: Duration) {
+        self.expires_in = self.expires_in.saturating_sub(passed);
+    }
+
     /// Reads a record that the node returned at its time `now`. Lines of another format are left out.
     pub(crate) fn decode_all(record: &[u8], now: Duration) -> Vec<Entry> {
         let record = String::from_utf8_lossy(record);
