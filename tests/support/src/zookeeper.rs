@@ -194,7 +194,7 @@ impl Zookeeper {
                 .collect();
             match creations[..] {
                 [before, after] => before != after,
-                [_] => output
+                [] | [_] => output
                     .lines()
                     .any(|line| line.ends_with("Node does not exist: /quorumlock")),
                 _ => false,
