@@ -4,6 +4,7 @@ mod compare;
 mod distance;
 mod etcd;
 mod etcd_bare;
+mod names;
 mod postgres;
 mod postgres_bare;
 mod zookeeper;
@@ -16,6 +17,9 @@ type Store = fn() -> String;
 fn main() {
     if std::env::args().any(|argument| argument == "distance") {
         return distance::run();
+    }
+    if std::env::args().any(|argument| argument == "names") {
+        return names::run();
     }
     let stores = harness::chosen::<Store>(&[
         ("postgres", postgres::run),
