@@ -184,11 +184,13 @@ fn drop_at_every_step(body: Body, span: Span, least: usize, stride: usize) {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn acquire_dropped_at_any_step_leaves_no_key() {
     drop_at_every_step(waiting, ms(0)..ms(300), 15, 2);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn guard_dropped_at_any_step_leaves_no_key() {
     // Try the steps around the extension, which is sent after a third of the TTL. The other tests cover the steps of
@@ -196,11 +198,13 @@ fn guard_dropped_at_any_step_leaves_no_key() {
     drop_at_every_step(holding, ms(1_940)..ms(2_300), 10, 5);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn release_dropped_at_any_step_still_releases() {
     drop_at_every_step(releasing, ms(0)..ms(300), 25, 5);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn extend_dropped_at_any_step_leaves_no_key() {
     drop_at_every_step(extending, ms(0)..ms(300), 25, 5);

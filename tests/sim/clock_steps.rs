@@ -125,6 +125,7 @@ fn step_under_a_lease(world: &World) -> Result<Tally, String> {
     Ok(Tally::default())
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn random_steps_cost_their_own_length() {
     all_pass(
@@ -135,6 +136,7 @@ fn random_steps_cost_their_own_length() {
     );
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn guard_survives_two_seconds_on_any_nodes() {
     for stepped in 1..32 {

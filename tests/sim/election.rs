@@ -64,6 +64,7 @@ fn last(log: &Log) -> Leadership {
     log.borrow().last().unwrap().1.clone()
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn watchers_see_terms_in_order_under_faults() {
     let world = World::new(11, 5, false);
@@ -102,6 +103,7 @@ fn watchers_see_terms_in_order_under_faults() {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn watchers_see_changes_within_two_round_trips() {
     let world = world(5);

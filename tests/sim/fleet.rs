@@ -321,6 +321,7 @@ const DEPLOYMENTS: [(usize, bool, Duration); 6] = [
     (3, true, ms(60_000)),
 ];
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn holder_dials_five_times_a_minute() {
     for deployment @ (nodes, replicated, ttl) in DEPLOYMENTS {
@@ -329,6 +330,7 @@ fn holder_dials_five_times_a_minute() {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn caller_dials_five_times_a_minute() {
     let call = |world: &World, (id, client): &(ProcessId, Client)| {

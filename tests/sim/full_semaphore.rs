@@ -129,6 +129,7 @@ impl Crowd {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn crowd_keeps_the_permits_in_use() {
     Crowd::of(30, 36).assert_busy();

@@ -244,6 +244,7 @@ fn ticket_keeps_its_fencing_token_after_handover() {
     assert!(finish(&world, &third, TTL).fencing_token() > token);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn long_local_handovers_do_not_starve_another_client() {
     for queue in [true, false] {
@@ -293,6 +294,7 @@ fn busy_process_does_not_starve_another_process() {
 
 /// The distant client is notified late of each release, and its request also arrives late. It must still get the lock,
 /// although a near client wants it constantly.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn distant_client_is_not_starved_by_a_near_one() {
     assert_served_beside_a_busy_process(ms(3_000), |world, rival| {

@@ -220,6 +220,7 @@ fn skipped_tick_keeps_nothing() {
     assert_eq!(runs.iter().flatten().count(), 1);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn random_calls_keep_exactly_their_minimum() {
     let make = |seed, logged| World::new(seed, [1, 3, 5][seed as usize % 3], logged);

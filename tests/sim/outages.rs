@@ -25,6 +25,7 @@ fn one_node(handshake: Duration, ttl: Duration) -> (World, (ProcessId, Client)) 
 }
 
 /// The outage begins at every phase of the extension period, and closes the connection or only silences it.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn holder_survives_a_silent_proxy() {
     for (handshake, ttl) in [(PLAIN, TTL), (TLS, TTL), (TLS, ms(1_000)), (TLS, 6 * TTL)] {
@@ -47,6 +48,7 @@ fn holder_survives_a_silent_proxy() {
 }
 
 /// The command ends its job once no more than the grace is left. These are its default graces, with the margin for KILL.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn outage_of_half_a_ttl_leaves_the_grace() {
     for (handshake, ttl, grace) in [
@@ -164,6 +166,7 @@ fn calls_recover_behind_a_silent_proxy() {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn calls_recover_after_rejections() {
     for fault in [

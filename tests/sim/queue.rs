@@ -154,6 +154,7 @@ fn holder_that_reacquires_at_once_goes_to_the_back_of_the_queue() {
     assert_served_in_order(&world, waiting.take().unwrap(), &[again], HAND_OVER);
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn hand_over_costs_the_same_for_any_number_of_clients() {
     let cost = |count: usize| {
@@ -210,6 +211,7 @@ fn paused_first_waiter_is_skipped_and_keeps_its_place() {
 }
 
 /// The release comes at several points between two checks of the live waiters, which must also keep their order.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn lock_is_taken_within_two_seconds_behind_any_number_of_paused_waiters() {
     for (nodes, paused, phase) in [(5, 2, 0), (5, 4, 950), (3, 30, 400), (1, 30, 1_850)] {
@@ -486,6 +488,7 @@ fn semaphore_standby_takes_over_when_a_permit_expires() {
 }
 
 /// The clients keep a quorum throughout, so nothing but their checks can repair the queue.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn semaphore_waiters_regain_lost_places_within_a_minute() {
     let world = world(3);
@@ -675,6 +678,7 @@ fn queueing_and_non_queueing_clients_do_not_starve() {
 
 /// Clients with uneven latencies are paused and cut off at random. While one client is healthy, the lock must keep
 /// changing hands, and in the end every client must acquire it.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn free_lock_with_a_live_waiter_is_always_taken() {
     for seed in 0..crate::seeds::count(2, 300) {
@@ -747,6 +751,7 @@ fn standby_takes_over_when_the_lease_expires() {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn standbys_keep_their_order_and_pass_paused_ones() {
     for (paused, phase) in [(0, 0), (2, 300), (4, 29_900)] {

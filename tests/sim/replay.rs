@@ -9,6 +9,7 @@ fn history(seed: u64) -> String {
     world.log()
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn same_seed_gives_an_identical_log() {
     for seed in 0..support::pick(3, 10) {
@@ -28,6 +29,7 @@ const TIMELINES: &str = "QUORUMLOCK_TIMELINES";
 
 /// Prints a digest of the first timelines, which `scripts/soak --same` compares between builds. The digest is not
 /// hard-coded, because it changes with the library's behaviour.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn timeline_digest_is_reproducible() {
     let count = std::env::var(TIMELINES).map_or(4, |text| text.parse().unwrap());

@@ -79,6 +79,7 @@ fn races_after(fault: fn(&World, usize)) {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn tries_have_a_winner_after_a_restart() {
     races_after(|world, node| {
@@ -88,6 +89,7 @@ fn tries_have_a_winner_after_a_restart() {
 }
 
 /// A rival with keys on a majority expects the first client to yield, but that client sees only some of those keys.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn tries_have_a_winner_if_one_misses_a_restarted_node() {
     races_after(|world, node| {
@@ -103,12 +105,14 @@ fn tries_have_a_winner_if_one_misses_a_restarted_node() {
     });
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn tries_have_a_winner_just_after_a_hang() {
     races_after(|world, node| world.server(node).hang());
 }
 
 /// The first client does not wait for the hung nodes, and so is still contending when the others run out of time.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn tries_have_a_winner_if_one_knows_of_the_hang() {
     races_after(|world, node| {
@@ -228,6 +232,7 @@ fn block_two_nodes(world: &World) {
 }
 
 /// Each of `retry.attempts` is a try. The round that repeats it must not keep the caller beyond its time limit.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn repeated_attempt_ends_within_the_wait_and_one_timeout() {
     for seed in 0..60 {
@@ -354,6 +359,7 @@ fn hold_bare_majority(world: &World) -> Guard {
 }
 
 /// The third node becomes free only as the first one fails. The holder then looks like a contender to the pollers.
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn pollers_leave_room_for_a_bare_holder() {
     for seed in 0..pick(1, 200) {

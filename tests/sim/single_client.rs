@@ -25,6 +25,7 @@ const NODE_TIMEOUT: Duration = ms(100);
 /// seconds, reconnect, and send the pending releases.
 const SOON: Duration = ms(2_700);
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
     let test = "single_client::only_client";

@@ -192,6 +192,7 @@ fn waiter_polls_if_a_majority_cannot_notify() {
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn pause_in_a_round_does_not_count_as_round_trip_time() {
     let world = world(5);
@@ -346,6 +347,7 @@ fn split(seed: u64) -> (Duration, Duration) {
     (first.get().unwrap() - began, all)
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn split_vote_soon_has_a_winner() {
     let seeds = support::pick(20, 500);

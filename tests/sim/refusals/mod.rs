@@ -62,6 +62,7 @@ fn check(dice: &World, stalemates: &AtomicU64) -> Result<Tally, String> {
     Err(format!("{violation:?}: {call}"))
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn random_programs_keep_the_rules() {
     let dice = |seed, _| World::new(seed, 1, false);

@@ -364,6 +364,7 @@ fn play_all(states: &[&[Action]], calls: &[Action]) {
     assert!(played > states.len() * orders.len() / 3, "{played}");
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn single_lock_keeps_the_rules() {
     let [long, short, try_once, attempts] =
@@ -381,6 +382,7 @@ fn single_lock_keeps_the_rules() {
     );
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn set_keeps_the_rules() {
     let set = Own(Set, Long);
@@ -411,6 +413,7 @@ fn semaphore_keeps_the_rules() {
     );
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn lock_with_readers_keeps_the_rules() {
     let [readers, writers] =

@@ -26,6 +26,7 @@ fn assert_all_hold(place: Place, loads: &[Load], faults: &[Fault]) {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn slow_node_costs_no_more_than_a_dead_one() {
     assert_all_hold(Place::OneOfFive, &[Load::FreeNames], &[Fault::Slow(0.5)]);

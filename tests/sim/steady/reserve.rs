@@ -91,6 +91,7 @@ fn assert_none_lost(scene: (Place, Fault, Onset), rivals: Rivals, moments: &[u64
     }
 }
 
+#[support::tier(standard, "is too slow for the quick tier")]
 #[test]
 fn slow_node_keeps_locks_when_others_fail() {
     let scene = (Place::OneOfFive, Fault::Slow(0.5), Onset::First);
