@@ -137,7 +137,7 @@ fn sweeps_are_small_and_in_proportion() {
 #[test]
 fn stale_proposal_is_replaced_by_the_servers_time() {
     let server = server();
-    block_on(take(&client(&server.url("postgres")), "table"));
+    drop(block_on(take(&client(&server.url("postgres")), "table")));
     let grant = include_str!("../../../src/store/postgres/sql/grant.sql");
     let token_of = |time: &str| format!("floor(extract(epoch FROM {time}))::bigint * 1048576");
     let stale = token_of("now() - interval '30 hours'");
