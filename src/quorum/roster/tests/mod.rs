@@ -51,6 +51,23 @@ fn unidentified_node_has_no_vote() {
     assert_eq!(roster.standing(0, at(0)), Standing::Unread);
 }
 
+/// The engine's step began a moment before the readings were received.
+#[test]
+fn new_set_that_has_run_for_a_second_has_no_wait_left() {
+    for (age, must_wait) in [(0, true), (3, false)] {
+        let mut roster = roster(RestartGuard::Auto);
+        for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
+            let identity = NodeIdentity {
+                lossless_uptime: Some(Duration::from_secs(age)),
+                ..reading(id, age)
+            };
+            roster.read(node, identity, at(100));
+        }
+        assert_eq!(counted(&mut roster, at(100)), [0, 1, 2]);
+        assert_eq!(at(99) < roster.settles_at(), must_wait);
+    }
+}
+
 #[test]
 fn long_running_nodes_vote_at_once() {
     for mode in [RestartGuard::Auto, RestartGuard::Strict, RestartGuard::Off] {
