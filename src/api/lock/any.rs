@@ -48,7 +48,7 @@ use queue::Queue;
 const MAX_SWEEPS: usize = 16;
 
 /// The most locks that a sweep tries without reading them first. While many locks are free, a read would only delay it.
-pub(super) const MAX_UNREAD: usize = 5;
+const MAX_UNREAD: usize = 5;
 
 /// The factor by which the groups of a sweep grow. Reading a group that has a free lock costs a command for each of its
 /// locks, so a sweep does not read a large pool at once. A try costs about this many times as much as a read.

@@ -72,6 +72,11 @@ impl Pool {
         parts.all(|part| Arc::ptr_eq(&part.core, &self.parts[0].core))
     }
 
+    /// Whether a try reads the locks together before it gives up.
+    pub(in crate::api::lock) fn is_read_by_a_try(&self) -> bool {
+        self.parts.len() > super::MAX_UNREAD && self.has_one_client()
+    }
+
     /// Whether a lock had a `max_hold` before it joined the pool.
     pub(super) fn has_own_max_hold(&self) -> bool {
         let parts = self.distinct.iter().map(|&index| &self.parts[index]);
