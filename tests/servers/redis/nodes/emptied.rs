@@ -64,47 +64,44 @@ fn running_clients_stay_apart_on_a_cluster() {
     running_clients_stay_apart(&[cluster.url()], &cluster.servers);
 }
 
-fn holder_is_told_of_a_new_client<'a>(
-    urls: &[String],
-    servers: impl IntoIterator<Item = &'a Server>,
-) {
-    let guard = block_on(client(urls).lock("job").acquire()).unwrap();
-    flush(servers);
-    let rival = block_on(client(urls).lock("job").acquire()).unwrap();
-    block_on(rival.release()).unwrap();
-    let is_told = || {
-        matches!(
-            block_on(guard.extend()),
-            Err(ExtendError::Lost(Loss::Deleted))
-        )
-    };
-    assert!(support::eventually(20_000 * MS, is_told), "{guard:?}");
-}
-
 #[test]
-fn holder_is_told_of_a_new_client_on_independent_nodes() {
+fn holder_is_told_of_a_new_client() {
     for nodes in [1, 5] {
         let cluster = Cluster::start(nodes);
-        holder_is_told_of_a_new_client(&cluster.urls(), cluster.iter());
+        let guard = block_on(client(&cluster.urls()).lock("job").acquire()).unwrap();
+        flush(cluster.iter());
+        let rival = block_on(client(&cluster.urls()).lock("job").acquire()).unwrap();
+        block_on(rival.release()).unwrap();
+        let is_told = || {
+            matches!(
+                block_on(guard.extend()),
+                Err(ExtendError::Lost(Loss::Deleted))
+            )
+        };
+        assert!(support::eventually(20_000 * MS, is_told), "{guard:?}");
     }
 }
 
-#[test]
-fn holder_is_told_of_a_new_client_on_a_cluster() {
-    let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
-    holder_is_told_of_a_new_client(&[cluster.url()], &cluster.servers);
-}
-
-/// A primary with replicas waits at first contact, so a new client is refused, and the holder keeps its lock.
-#[test]
-fn new_client_is_refused_on_a_flushed_sentinel_service() {
-    let service = SentinelService::start(&Server::builder(), NEVER);
-    let urls = [service.url()];
+/// Servers that can have replicas wait at first contact, so a new client is refused, and the holder keeps its lock.
+fn new_client_is_refused<'a>(url: String, servers: impl IntoIterator<Item = &'a Server>) {
+    let urls = [url];
     let guard = block_on(client(&urls).lock("job").wait(60_000 * MS).acquire()).unwrap();
-    flush(&service.servers);
+    flush(servers);
     block_on(client(&urls).lock("job").try_acquire()).unwrap_err();
     let extends = || block_on(guard.extend()).is_ok();
     assert!(support::eventually(20_000 * MS, extends), "{guard:?}");
+}
+
+#[test]
+fn new_client_is_refused_on_sentinel() {
+    let service = SentinelService::start(&Server::builder(), NEVER);
+    new_client_is_refused(service.url(), &service.servers);
+}
+
+#[test]
+fn new_client_is_refused_on_a_cluster() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
+    new_client_is_refused(cluster.url(), &cluster.servers);
 }
 
 #[test]
