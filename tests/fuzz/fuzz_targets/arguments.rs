@@ -15,5 +15,7 @@ mod help;
 #[path = "../../../crates/cli/src/settings.rs"]
 #[allow(dead_code)]
 mod settings;
+#[path = "../../../crates/cli/src/tips.rs"]
+mod tips;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::arguments(data));
