@@ -13,6 +13,8 @@ pub fn run() {
     let server = Postgres::on_tcp();
     server.psql(quorumlock::POSTGRES_TABLE);
     server.psql("ALTER SYSTEM SET fsync = on");
+    // The restart is a crash, which would lose the latest commits.
+    server.psql("CHECKPOINT");
     server.restart();
     let urls = [format!(
         "postgres://postgres@127.0.0.1:{}/postgres",
