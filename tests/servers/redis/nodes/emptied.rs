@@ -82,12 +82,14 @@ fn holder_is_told_of_a_new_client() {
     }
 }
 
-/// Servers that can have replicas wait at first contact, so a new client is refused, and the holder keeps its lock.
+/// Behind Sentinel or in a cluster, a server without data may be a promoted replica. So a new client is refused, and the
+/// holder keeps its lock.
 fn new_client_is_refused<'a>(url: String, servers: impl IntoIterator<Item = &'a Server>) {
     let urls = [url];
     let guard = block_on(client(&urls).lock("job").wait(60_000 * MS).acquire()).unwrap();
     flush(servers);
-    block_on(client(&urls).lock("job").try_acquire()).unwrap_err();
+    let error = block_on(client(&urls).lock("job").try_acquire()).unwrap_err();
+    assert!(error.to_string().contains("does not count yet"), "{error}");
     let extends = || block_on(guard.extend()).is_ok();
     assert!(support::eventually(20_000 * MS, extends), "{guard:?}");
 }
