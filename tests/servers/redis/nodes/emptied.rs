@@ -89,7 +89,7 @@ fn new_client_is_refused<'a>(url: String, servers: impl IntoIterator<Item = &'a 
     let guard = block_on(client(&urls).lock("job").wait(60_000 * MS).acquire()).unwrap();
     flush(servers);
     let error = block_on(client(&urls).lock("job").try_acquire()).unwrap_err();
-    assert!(error.to_string().contains("does not count yet"), "{error}");
+    assert!(error.to_string().contains("restart_guard"), "{error}");
     let extends = || block_on(guard.extend()).is_ok();
     assert!(support::eventually(20_000 * MS, extends), "{guard:?}");
 }
