@@ -13,6 +13,8 @@ pub fn run() {
     let server = Postgres::on_tcp();
     server.psql(quorumlock::POSTGRES_TABLE);
     server.psql("ALTER SYSTEM SET fsync = on");
+    // This is PostgreSQL's default. The tests' servers have an eighth of it, which even the index outgrows here.
+    server.psql("ALTER SYSTEM SET shared_buffers = '128MB'");
     // The restart is a crash, which would lose the latest commits.
     server.psql("CHECKPOINT");
     server.restart();

@@ -79,7 +79,7 @@ impl Postgres {
         let ssl = tls.map_or("off", |_| "on");
         fs::write(
             settings,
-            format!("fsync = off\nsynchronous_commit = off\nssl = {ssl}\nmax_connections = 100\n"),
+            format!("fsync = off\nsynchronous_commit = off\nssl = {ssl}\nmax_connections = 100\nshared_buffers = 16MB\n"),
         )
         .expect("the server's settings");
         for (file, name) in tls.into_iter().flatten().zip(["server.crt", "server.key"]) {
@@ -98,9 +98,8 @@ impl Postgres {
         for setting in [
             "listen_addresses=",
             "full_page_writes=off",
-            // With these two settings, the server leaves nothing behind outside its directory.
+            // With this setting, the server leaves nothing behind outside its directory.
             "dynamic_shared_memory_type=mmap",
-            "shared_buffers=16MB",
         ] {
             postgres.args(["-c", setting]);
         }
