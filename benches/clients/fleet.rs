@@ -352,7 +352,7 @@ async fn hold(client: &Client, id: u64, outcomes: &Outcomes) {
 
 async fn call(client: &Client, id: u64, outcomes: &Outcomes) {
     let mut dice = Dice(id);
-    for call in 0_u64.. {
+    for call in 0..u64::MAX {
         tokio::time::sleep(dice.span(20 * SECOND)).await;
         if client
             .hold(&format!("call:{id}:{call}"), 1, Duration::ZERO)

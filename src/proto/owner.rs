@@ -90,8 +90,8 @@ impl OwnerToken {
         };
         let text: &[u8; Self::DIGITS] = text.try_into().ok()?;
         let mut bytes = [0; 20];
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+        for (byte, &[high, low]) in bytes.iter_mut().zip(text.as_chunks().0) {
+            *byte = digit(high)? << 4 | digit(low)?;
         }
         Some(OwnerToken::new(bytes))
     }
@@ -160,8 +160,8 @@ impl OwnerToken {
     /// The hexadecimal digits, as they are stored.
     pub(crate) fn hex(&self) -> [u8; Self::DIGITS] {
         let mut text = [0; Self::DIGITS];
-        for (pair, byte) in text.chunks_exact_mut(2).zip(self.bytes) {
-            pair.copy_from_slice(&[byte >> 4, byte & 15]);
+        for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(self.bytes) {
+            *pair = [byte >> 4, byte & 15];
         }
         // Arithmetic instead of a lookup table lets the compiler vectorise this loop.
         for digit in &mut text {

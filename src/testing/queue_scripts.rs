@@ -46,9 +46,9 @@ impl<'a, 'b> Queue<'a, 'b> {
         let [from, to] = [start, start + count - 1].map(|it| it.to_string());
         let (from, to) = (from.as_bytes(), to.as_bytes());
         let found = (self.script).call(&[b"ZRANGE", self.key, from, to, b"WITHSCORES"])?;
-        let entry = |pair: &[Reply]| (text(pair[0].clone()), double(&pair[1]) as i64);
+        let entry = |[name, score]: &[Reply; 2]| (text(name.clone()), double(score) as i64);
         Ok(match found {
-            Reply::Array(parts) => parts.chunks_exact(2).map(entry).collect(),
+            Reply::Array(parts) => parts.as_chunks().0.iter().map(entry).collect(),
             _ => Vec::new(),
         })
     }
@@ -69,7 +69,7 @@ impl<'a, 'b> Queue<'a, 'b> {
         let command: [&[u8]; 2] = [b"PUBSUB", b"NUMSUB"];
         Ok(
             match self.script.call(&[&command[..], channels].concat())? {
-                Reply::Array(parts) => parts.chunks_exact(2).map(|pair| int(&pair[1])).collect(),
+                Reply::Array(parts) => parts.iter().skip(1).step_by(2).map(int).collect(),
                 _ => Vec::new(),
             },
         )

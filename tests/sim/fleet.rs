@@ -95,7 +95,7 @@ impl Fleet {
         );
         self.world.spawn(id, async move {
             world.sleep(delay).await;
-            for call in 0.. {
+            for call in 0..u64::MAX {
                 world.sleep(world.span(ms(1), ms(20_000))).await;
                 let result = client.lock(format!("call/{id}/{call}")).try_acquire().await;
                 let mut outcomes = outcomes.borrow_mut();

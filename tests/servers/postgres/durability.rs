@@ -202,7 +202,7 @@ async fn grants_of_racing_clients_survive_crashes() {
         let _held = take(&holder, &busy).await;
         let confirmed = RefCell::new(Vec::new());
         let race = async |client: &quorumlock::Client| {
-            for round in 0_u64.. {
+            for round in 0..u64::MAX {
                 let names = (0..4).map(|lock| format!("{crash}-{}-{lock}", round * (crash % 2)));
                 join_all(names.chain([busy.clone()]).map(async |name| {
                     if let Ok(guard) = client.lock(&name).try_acquire().await {

@@ -143,7 +143,7 @@ impl Service {
 
     async fn make_calls(self: Rc<Self>, tickets: Vec<LeaseTicket>) {
         let world = &self.world;
-        for serial in 0.. {
+        for serial in 0..usize::MAX {
             world.sleep(world.span(ms(0), 2 * GAP)).await;
             let (process, client) =
                 self.clients[world.chance(self.clients.len() as u64) as usize].clone();

@@ -377,7 +377,7 @@ impl ShardedCluster {
 
     /// A primary with all slots, and two replicas.
     pub fn one_shard(base: &ServerBuilder, node_timeout: Duration) -> Self {
-        Self::with_ranges(base, &[0..=16_383], 3, node_timeout)
+        Self::with_ranges(base, &[RangeInclusive::new(0, 16_383)], 3, node_timeout)
     }
 
     fn with_ranges(

@@ -65,7 +65,7 @@ impl Recorder {
 
     /// Repeatedly tries uncontended locks, and records the time of each grant.
     pub(super) async fn try_free_locks(self, client: Client) {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             if let Ok(guard) = client.lock(format!("free-{number}")).try_acquire().await {
                 self.record().grants.push(Instant::now());
                 drop(guard);
