@@ -289,8 +289,7 @@ async fn held_lock_survives_compose_down_and_up() {
 fn first_program_locks_on_three_of_five_new_nodes() {
     let nodes = Compose::up(base_port(4));
     nodes.run("compose stop node1 node2");
-    let test = std::env::current_exe().unwrap();
-    let output = Command::new(test.with_file_name("../examples/first_lock"))
+    let output = Command::new(support::helpers::profile_directory().join("examples/first_lock"))
         .env("QUORUMLOCK_NODES", &nodes.urls)
         .output()
         .unwrap();

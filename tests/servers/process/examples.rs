@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
@@ -15,11 +15,7 @@ use support::{Cluster, Postgres, Server, eventually, send_signal, spawn_tied};
 /// `scripts/test --complete` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build,
 /// which would take the cores from the tests beside it.
 pub(super) fn program(name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("this program");
-    let directory = test
-        .parent()
-        .and_then(Path::parent)
-        .expect("a profile's directory");
+    let directory = support::helpers::profile_directory();
     let program = directory.join("examples").join(name);
     if std::env::var_os("QUORUMLOCK_EXAMPLES_BUILT").is_some() {
         return program;

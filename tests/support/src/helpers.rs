@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io::{BufRead, BufReader};
 use std::panic::Location;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -144,6 +145,14 @@ impl Dice {
         let nanos = u64::try_from(limit.as_nanos()).expect("a short span");
         Duration::from_nanos(self.below(nanos))
     }
+}
+
+/// The directory of this test program's profile, such as `target/debug`. Cargo keeps the program below its `build`.
+pub fn profile_directory() -> PathBuf {
+    let program = std::env::current_exe().expect("the path of the test program");
+    let build = program.ancestors().find(|dir| dir.ends_with("build"));
+    let directory = build.and_then(Path::parent);
+    directory.expect("a profile's directory").to_owned()
 }
 
 /// A child process that runs one ignored test of the current test program. It is killed on drop.
