@@ -15,6 +15,11 @@ pub fn check(seen: &Seen) -> Result<(), String> {
         true => seen.longest,
         false => seen.ttl,
     };
+    // A slow node can still have a backlog for a few seconds after its repair. No client can recall those requests, and
+    // the TTL of a key that they set begins only when the node executes them.
+    if seen.plan.slow_node {
+        seen.world.run_for(ms(3_000))?;
+    }
     seen.world.run_for(ttl.mul_f64(1.02) + ms(300))?;
     for name in NAMES {
         let left = seen.world.cluster().holders(name);
