@@ -2,7 +2,7 @@
 
 use quorumlock::testing::world::World;
 
-use super::{Process, TTL, assert_in_order, done, start};
+use super::{NODE_TIMEOUT, Process, TTL, assert_in_order, done, on_majority, run_job, start};
 use crate::common::{JOB, acquire, connected, finish, ms, run, world};
 
 fn hosts(world: &World) -> [Process; 4] {
@@ -109,4 +109,53 @@ fn waiting_caller_takes_the_lock_when_the_votes_return() {
     run(&world, ms(100));
     let call = start(&world, &second, &second.1.lock(JOB), ms(1));
     assert!(finish(&world, &call, TTL + ms(2_000)).unwrap().is_locked);
+}
+
+/// The minimum needs an extension between the stand-in's grant and the work, whose repeats must not delay the work.
+#[test]
+fn second_fault_at_any_step_does_not_delay_work_with_a_minimum() {
+    let faults: [fn(&World); 2] = [
+        |world| on_majority(world, |server| server.hang()),
+        // A quorum still answers, but only one node has the key.
+        |world| {
+            world.server(0).restart_empty();
+            world.server(1).kill();
+        },
+    ];
+    for (kind, fault) in faults.into_iter().enumerate() {
+        for begins in 0..12 {
+            let world = world(3);
+            let [me, ..] = hosts(&world);
+            restart_all(&world);
+            run_job(&world, &me);
+            let lock = me.1.lock(JOB).wait(ms(0)).at_least(2 * TTL);
+            let call = start(&world, &me, &lock, ms(1));
+            run(&world, ms(begins));
+            fault(&world);
+            let work = done(&world, &call);
+            assert!(
+                work.waited() < 4 * NODE_TIMEOUT,
+                "{kind}, {begins} ms: {work:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn slow_nodes_keep_the_minimum() {
+    let world = world(3);
+    let [first, second, ..] = hosts(&world);
+    restart_all(&world);
+    for node in 0..3 {
+        world
+            .server(node)
+            .latency(NODE_TIMEOUT / 3, NODE_TIMEOUT / 3);
+    }
+    let runs = [first, second].map(|(process, client)| {
+        let lock = client.lock(JOB).at_least(2 * TTL).fail_open();
+        let call = world.spawn(process, lock.try_run(async |held| held.is_some()));
+        run(&world, TTL + TTL / 2);
+        call.take().unwrap().unwrap()
+    });
+    assert_eq!(runs, [Some(false), None]);
 }
