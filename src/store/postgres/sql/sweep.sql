@@ -10,14 +10,16 @@
 -- It waits neither for a row nor for the disk: a deletion that a crash undoes is harmless.
 WITH horizon AS MATERIALIZED (
     SELECT (extract(epoch FROM now() - interval '1 day') * 1048576)::bigint AS token
+), page AS MATERIALIZED (
+    -- The places on page 0. Replacing the page's number in this text is much faster than building an array for each page.
+    SELECT array_agg('(0,' || item || ')')::text AS items FROM generate_series(1, 64) AS item
 ), unneeded AS MATERIALIZED (
     SELECT neighbour.*
     FROM (SELECT ctid, until, token FROM quorumlock_lease
           WHERE id >= sha256(int8send({seed})) ORDER BY id LIMIT {samples}) AS sample,
          LATERAL (
              SELECT ctid, id FROM quorumlock_lease AS lease
-             WHERE ctid = ANY (sample.ctid || ARRAY(SELECT (split_part(sample.ctid::text, ',', 1) || ',' || item || ')')::tid
-                                                    FROM generate_series(1, 64) AS item))
+             WHERE ctid = ANY (sample.ctid || replace((SELECT items FROM page), '(0', split_part(sample.ctid::text, ',', 1))::tid[])
                    AND until < now() AND token < (SELECT token FROM horizon)
                    -- The epoch says that nobody waited at the release.
                    AND (until = 'epoch' OR NOT EXISTS (
