@@ -3,7 +3,7 @@
 use quorumlock::testing::world::World;
 
 use super::{NODE_TIMEOUT, Process, TTL, assert_in_order, done, on_majority, run_job, start};
-use crate::common::{JOB, acquire, connected, finish, ms, run, world};
+use crate::common::{JOB, acquire, connected, finish, heal, ms, run, world};
 
 fn hosts(world: &World) -> [Process; 4] {
     [(); 4].map(|()| connected(world, world.cluster().config()))
@@ -158,4 +158,25 @@ fn slow_nodes_keep_the_minimum() {
         call.take().unwrap().unwrap()
     });
     assert_eq!(runs, [Some(false), None]);
+}
+
+/// The nodes hang from just after the stand-in's grant until the work has begun.
+#[test]
+fn unconfirmed_minimum_is_set_at_the_release() {
+    let world = world(3);
+    let [me, (process, other), ..] = hosts(&world);
+    restart_all(&world);
+    run_job(&world, &me);
+    run(&world, ms(100));
+    let lock = me.1.lock(JOB).wait(ms(0)).at_least(2 * TTL);
+    let call = start(&world, &me, &lock, ms(3_000));
+    run(&world, ms(7));
+    on_majority(&world, |server| server.hang());
+    run(&world, 3 * NODE_TIMEOUT);
+    heal(&world);
+    let work = done(&world, &call);
+    assert!(work.waited() >= 2 * NODE_TIMEOUT, "{work:?}");
+    run(&world, TTL);
+    let call = world.spawn(process, other.lock(JOB).fail_open().try_run(async |_| ()));
+    assert_eq!(finish(&world, &call, TTL).unwrap(), None);
 }
