@@ -407,7 +407,8 @@ fn unmarked_node_loses_its_vote_with_its_connection() {
         );
     }
     assert_eq!(counted(&mut roster, at(0)), [0, 1, 2]);
-    (0..2).for_each(|node| roster.forget_provisional(node, at(1)));
+    let forgotten = [0, 1].map(|node| roster.forget_provisional(node, at(1)));
+    assert_eq!(forgotten, [true, false]);
     assert_eq!(counted(&mut roster, at(1)), [1, 2]);
 }
 
