@@ -1,5 +1,8 @@
 //! While the nodes answer but have no vote, fail-open callers of different clients still exclude each other.
 
+use std::future::ready;
+use std::sync::{Arc, OnceLock};
+
 use quorumlock::testing::world::World;
 
 use super::{NODE_TIMEOUT, Process, TTL, assert_in_order, done, on_majority, run_job, start};
@@ -139,6 +142,28 @@ fn second_fault_at_any_step_does_not_delay_work_with_a_minimum() {
             );
         }
     }
+}
+
+/// Only the first host fills the cache, so the others must not wait for a minimum each.
+#[test]
+fn fill_that_finds_its_value_keeps_no_minimum() {
+    let world = world(3);
+    let hosts = hosts(&world);
+    restart_all(&world);
+    let cache = Arc::new(OnceLock::new());
+    let calls = hosts.each_ref().map(|(process, client)| {
+        let (read, write, clock) = (Arc::clone(&cache), Arc::clone(&cache), world.clone());
+        let look = move || ready(Ok::<_, ()>(read.get().copied()));
+        let fill = move |_| async move {
+            clock.sleep(ms(100)).await;
+            Ok(*write.get_or_init(|| 42))
+        };
+        let lock = client.lock(JOB).at_least(ms(5_000)).fail_open();
+        world.spawn(*process, lock.fill_once(look, fill))
+    });
+    run(&world, ms(7_000));
+    let values = calls.map(|call| call.take().map(Result::unwrap));
+    assert_eq!(values, [Some(Ok(42)); 4]);
 }
 
 #[test]
