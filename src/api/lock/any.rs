@@ -338,7 +338,9 @@ impl Search {
                         Swept::Refused
                     });
                 }
-                if can_read && group.len() > MAX_UNREAD {
+                // `try_run` relies on the second sweep's read, however many of the locks this client holds itself.
+                let size = if tried.is_some() { group.len() } else { all };
+                if can_read && size > MAX_UNREAD {
                     let open = pool.survey(&group).await?;
                     // A failed read leaves most locks open, and says nothing about rivals.
                     was_outrun = (1..=group.len() / 2).contains(&open.len());
