@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
+use super::error::Error;
 use super::locked;
 use super::root::{Root, id_of};
 use super::session::Session;
@@ -23,17 +24,20 @@ impl Peers {
         Peers(sessions)
     }
 
-    /// Creates the root through the client's `own` session, and checks that the other servers have it too. As when
-    /// connecting, a server that does not answer soon is no evidence.
+    /// Awaits the root's id from `lookup`, and checks that the other servers have that root too. Returns whether there
+    /// is a root. As when connecting, a server that does not answer soon is no evidence.
     ///
     /// # Errors
-    /// The root cannot be created, or a server belongs to another ensemble, which could grant the same locks.
-    pub(super) async fn create_root(&self, root: &Root, own: &Session) -> Result<(), Fault> {
+    /// The lookup fails, or a server belongs to another ensemble, which could grant the same locks.
+    pub(super) async fn confirm_root(
+        &self,
+        root: &Root,
+        lookup: impl Future<Output = Result<Option<String>, Error>>,
+    ) -> Result<bool, Fault> {
         let started = Instant::now();
-        let id = root
-            .open(own)
-            .await
-            .map_err(|error| error.fault(&root.path))?;
+        let Some(id) = lookup.await.map_err(|error| error.fault(&root.path))? else {
+            return Ok(false);
+        };
         let limit = started.elapsed() + WAIT_AFTER_SUCCESS;
         let differs = async |peer: &Arc<Session>| {
             let read = async { tokio::try_join!(peer.sync(), peer.get(&root.path)) };
@@ -42,7 +46,7 @@ impl Peers {
         if join_all(self.0.iter().map(differs)).await.contains(&true) {
             return Err(different_clusters());
         }
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -200,7 +200,7 @@ impl Store for ZookeeperStore {
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        let refusal = self.create_root_for(batch).await.err();
+        let refusal = self.find_root_for(batch).await.err();
         let _exclusive = self.batch_mutex.lock().await;
         let execute = async |op| match &refusal {
             Some(why) if is_grant(op) => Reply::Failed(why.clone()),
@@ -215,15 +215,20 @@ impl Store for ZookeeperStore {
 }
 
 impl ZookeeperStore {
-    /// Creates a missing root, but only for a grant. The root gets its creator's ACL, so a call that only inspects, and
-    /// may lack the service's login, must not create it.
-    async fn create_root_for(&mut self, batch: &[Op]) -> Result<(), Fault> {
+    /// Looks for the root until it exists, because every write needs its ACL. Only a grant creates it: the root gets
+    /// its creator's ACL, and a call that only inspects may lack the service's login.
+    async fn find_root_for(&mut self, batch: &[Op]) -> Result<(), Fault> {
+        let (root, session) = (&self.locks.root, &self.locks.pool.first);
+        let lookup = async {
+            if batch.iter().any(is_grant) {
+                root.open(session).await.map(Some)
+            } else {
+                root.read(session).await
+            }
+        };
         if let Some(peers) = &self.peers
-            && batch.iter().any(is_grant)
+            && peers.confirm_root(root, lookup).await?
         {
-            peers
-                .create_root(&self.locks.root, &self.locks.pool.first)
-                .await?;
             self.peers = None;
         }
         Ok(())
