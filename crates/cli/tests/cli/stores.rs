@@ -167,6 +167,26 @@ fn jobs_on_zookeeper() {
     assert_all(&Store::at(format!("zookeeper://{}", server.hosts()[0])));
 }
 
+/// The standby's very first wait ends in the outage. The call that began during it knows of no runner, and gives up.
+#[test]
+fn standby_outlasts_an_early_outage() {
+    let server = Server::start();
+    let proxy = Proxy::in_front_of(server.port());
+    let (direct, cut_off) = (Store::at(server.url()), Store::at(proxy.url()));
+    let daily = "--once-for 2020-05-01T03:00:00Z daily";
+    let runner = direct.hang(daily);
+    let mut standby = cut_off.run("10s", daily, "echo ran");
+    assert!(!eventually(Duration::from_secs(7), || standby.has_ended()));
+    proxy.refuse();
+    let late = cut_off.run("7s", daily, "echo ran").finish();
+    assert_eq!(late.code(), 69, "{late:?}");
+    proxy.reopen();
+    direct.end_jobs();
+    let done = standby.finish();
+    assert_eq!((done.code(), &*done.out), (0, "ran\n"), "{done:?}");
+    assert_eq!(runner.finish().code(), 3);
+}
+
 /// The store accepts connections, but serves no lock until `recover` is called.
 fn assert_single_tries_wait(store: &Store, more_flags: &[&str], recover: impl FnOnce()) {
     let flags = ["--if-held skip one", "--if-held skip --once-per 1h two"];
