@@ -111,7 +111,7 @@ impl Eq for Ensemble {}
 /// The connection to one server of an ensemble.
 pub(crate) struct ZookeeperStore {
     locks: Arc<Locks>,
-    /// Set from a connection without a root until the first grant has created it.
+    /// Set from a connection without a root until a batch has found the root.
     peers: Option<Peers>,
     waiters: Waiters,
     queues: Arc<Queues>,
