@@ -37,6 +37,30 @@ fn periodic_job_runs_once_in_each_period() {
     }
 }
 
+/// The hosts reach the nodes in different orders, so a refused round does not always show the stand-in's holder.
+#[test]
+fn periodic_job_runs_once_after_split_votes() {
+    for (nodes, minimum) in [(3, 800), (5, 800), (3, 4_800)] {
+        let world = world(nodes);
+        let hosts = hosts(&world);
+        restart_all(&world);
+        (0..nodes).for_each(|node| world.server(node).latency(ms(1), ms(10)));
+        for period in 0..12 {
+            let calls = hosts.each_ref().map(|(process, client)| {
+                let lock = client.lock(JOB).at_least(ms(minimum)).fail_open();
+                world.spawn(*process, lock.try_run(async |_| ()))
+            });
+            run(&world, ms(minimum + 200));
+            let outcomes = calls.map(|call| call.take().map(Result::unwrap));
+            let skips = outcomes.iter().filter(|&&outcome| outcome == Some(None));
+            assert!(
+                skips.count() == 3 && outcomes.contains(&Some(Some(()))),
+                "{nodes} nodes, {minimum} ms, {period}: {outcomes:?}"
+            );
+        }
+    }
+}
+
 /// The work takes longer than a caller waits for the stand-in at a time.
 #[test]
 fn waiting_callers_work_in_turn() {
