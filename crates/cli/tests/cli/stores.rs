@@ -187,16 +187,18 @@ fn standby_outlasts_an_early_outage() {
     assert_eq!(runner.finish().code(), 3);
 }
 
-/// A failed run leaves the same mark as a running one, but no runner to stand by for.
+/// A failed run leaves the same mark as a running one, but no runner to stand by for. Nor is the holder of `--also` one.
 #[test]
 fn retry_of_a_failed_tick_gives_up_in_an_outage() {
     let server = Server::start();
     let store = Store::at(server.url());
-    let daily = "--once-for 2020-05-01T03:00:00Z daily";
+    let daily = "--also db --once-for 2020-05-01T03:00:00Z daily";
     assert_eq!(store.run("30s", daily, "exit 3").finish().code(), 3);
+    let _other = store.hang("db");
     server.probe().command(&["CONFIG", "SET", "maxmemory", "1"]);
     let retry = store.run("4s", daily, "echo ran").finish();
     assert_eq!((retry.code(), &*retry.out), (69, ""), "{retry:?}");
+    store.end_jobs();
 }
 
 /// The store accepts connections, but serves no lock until `recover` is called.
