@@ -75,6 +75,19 @@ fn waiting_callers_work_in_turn() {
     assert!(runs.iter().all(|run| !run.is_locked));
 }
 
+/// The stand-in then rests on the node whose grant came after the quorum.
+#[test]
+fn long_work_keeps_the_stand_in_when_a_node_fails() {
+    let world = world(3);
+    let [first, second, ..] = hosts(&world);
+    restart_all(&world);
+    let working = start(&world, &first, &first.1.lock(JOB), 2 * TTL);
+    run(&world, ms(100));
+    world.server(0).kill();
+    let waiting = start(&world, &second, &second.1.lock(JOB), ms(1));
+    assert_in_order(&[done(&world, &working), done(&world, &waiting)]);
+}
+
 #[test]
 fn caller_waits_for_a_holder_that_has_restored_its_key() {
     let world = world(3);
