@@ -29,17 +29,10 @@ pub(crate) fn tombstone_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":forced"].concat()
 }
 
-const STAND_IN_SUFFIX: &[u8] = b":stand-in";
-
 /// The key of the lock that fail-open callers take instead while the nodes have no vote (P10). The key of a user's lock
 /// ends in a brace, so no name leads to this one, and listings pass over it.
 pub(crate) fn stand_in_key(lock_key: &[u8]) -> Vec<u8> {
-    [lock_key, STAND_IN_SUFFIX].concat()
-}
-
-/// Whether `key` is a [`stand_in_key`].
-pub(crate) fn is_stand_in(key: &[u8]) -> bool {
-    key.ends_with(STAND_IN_SUFFIX)
+    [lock_key, b":stand-in"].concat()
 }
 
 /// Extracts the text from a stored label, `<owner token> <text>`. Returns `None` if the label belongs to another owner.
