@@ -233,6 +233,31 @@ fn waiter_reaches_the_only_permit_that_changes_hands() {
     world.end();
 }
 
+/// Long jobs hold 27 of 30 permits. A worker takes its permit again at once, unless another waits in that permit's queue.
+#[test]
+fn workers_find_the_permits_that_turn_over() {
+    let (world, permits) = (world(1), 30);
+    let _held = hold(&world, 0..27);
+    let calls = [(); 5].map(|()| {
+        let (process, worker) = client(&world);
+        let (pool, clock) = (worker.semaphore(NAME, permits), world.clone());
+        // Alone in the pool, the first call finds a free permit.
+        drop(finish(&world, &world.spawn(process, pool.acquire()), TTL));
+        let work = async move {
+            for _ in 0..60 {
+                let _permit = pool.clone().wait(ms(1_000)).acquire().await?;
+                clock.sleep(ms(50)).await;
+            }
+            Ok::<_, quorumlock::AcquireError>(())
+        };
+        (process, work)
+    });
+    let calls = calls.map(|(process, work)| world.spawn(process, work));
+    calls
+        .iter()
+        .for_each(|call| finish(&world, call, TTL).unwrap());
+}
+
 /// The client's other caller waits for a few permits only, so its queue says nothing about the rest.
 #[test]
 fn last_try_finds_a_permit_that_the_queue_has_missed() {

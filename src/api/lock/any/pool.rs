@@ -1,5 +1,6 @@
 //! The locks of a pool, and heuristics for choosing a lock that is likely to be free.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -30,7 +31,12 @@ pub(in crate::api::lock) struct Pool {
     /// This client's latest hold of each lock, used to skip locks that it still holds. Skipping is optional, so the
     /// mutex is only taken with `try_lock`: a forked child may have inherited it in a locked state.
     holds: Mutex<Vec<Weak<Hold>>>,
+    /// The locks that this client has most recently got or read as free, newest first. This too is only a hint.
+    seen_free: Mutex<VecDeque<usize>>,
 }
+
+/// How many locks a pool remembers as free. A waiter's other choices stay random, which spreads clients over the queues.
+const REMEMBERED: usize = 4;
 
 impl Pool {
     pub(in crate::api::lock) fn new(parts: Vec<LockPart>, id: u64, is_semaphore: bool) -> Self {
@@ -43,6 +49,7 @@ impl Pool {
             last_granted: AtomicUsize::new(usize::MAX),
             cursor: AtomicUsize::new(parts[0].core.rng().next_u32() as usize),
             holds: Mutex::new(parts.iter().map(|_| Weak::new()).collect()),
+            seen_free: Mutex::default(),
             parts,
         }
     }
@@ -96,6 +103,23 @@ impl Pool {
         if let Ok(mut holds) = self.holds.try_lock() {
             holds[index] = Arc::downgrade(hold);
         }
+        self.record_free(&[index]);
+    }
+
+    fn record_free(&self, indices: &[usize]) {
+        if let Ok(mut seen) = self.seen_free.try_lock() {
+            for &index in indices.iter().take(REMEMBERED) {
+                seen.retain(|&other| other != index);
+                seen.truncate(REMEMBERED - 1);
+                seen.push_front(index);
+            }
+        }
+    }
+
+    /// The locks that were free most recently, and so are the likeliest to change hands again.
+    pub(super) fn seen_free(&self) -> VecDeque<usize> {
+        let seen = self.seen_free.try_lock();
+        seen.map(|seen| seen.clone()).unwrap_or_default()
     }
 
     /// The lock to try first.
@@ -137,9 +161,10 @@ impl Pool {
         let locks = indices
             .iter()
             .zip(taken.await.map_err(|_| AcquireError::Closed)?);
-        Ok(locks
-            .filter_map(|(&index, is_taken)| (!is_taken).then_some(index))
-            .collect())
+        let open = locks.filter_map(|(&index, is_taken)| (!is_taken).then_some(index));
+        let open = Vec::from_iter(open);
+        self.record_free(&open);
+        Ok(open)
     }
 
     fn is_held_here(&self, index: usize) -> bool {

@@ -33,7 +33,8 @@ pub(super) type Read = BoxFuture<'static, Result<Vec<usize>, AcquireError>>;
 
 pub(super) struct Reach {
     pool: Arc<Pool>,
-    /// The indices of the locks that have not been chosen, in random order. The last one is next.
+    /// The indices of the locks that have not been chosen, in random order, but with those that were
+    /// recently free at the end. The last one is next.
     unchosen: Vec<usize>,
     /// How many locks were chosen because this client held them. Waiting for those costs the nodes nothing.
     held_here: usize,
@@ -48,6 +49,8 @@ impl Reach {
         let mut unchosen = Vec::new();
         if count > LEAST_WIDTH && pool.has_one_client() {
             unchosen.extend(pool.candidates(Some(0)));
+            let seen_free = pool.seen_free();
+            unchosen.sort_by_key(|index| seen_free.contains(index));
         }
         let mut is_chosen = vec![true; count];
         for &index in &unchosen {
