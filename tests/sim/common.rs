@@ -1,5 +1,6 @@
 //! Helpers that the simulation's scenarios share.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use quorumlock::testing::world::{Dial, ProcessId, Task, World};
@@ -12,15 +13,34 @@ pub const fn ms(millis: u64) -> Duration {
 /// The name of the lock that the scenarios use.
 pub const JOB: &str = "job";
 
+thread_local! {
+    /// The seed with which [`with_random_latencies`] runs a scenario at present.
+    static LATENCY_SEED: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
 /// A world of `nodes` servers. The one-way latency is 2 ms, plus a little for each server, so that no two replies
 /// arrive in the same step.
 pub fn world(nodes: usize) -> World {
-    let world = World::new(1, nodes, true);
+    let world = World::new(LATENCY_SEED.get().unwrap_or(1), nodes, true);
     for node in 0..nodes {
         let latency = ms(2) + Duration::from_micros(300) * node as u32;
-        world.server(node).latency(latency, latency);
+        match LATENCY_SEED.get() {
+            Some(_) => world.server(node).latency(latency / 10, ms(4)),
+            None => world.server(node).latency(latency, latency),
+        }
     }
     world
+}
+
+/// Repeats scenarios in worlds that draw each packet's latency. With fixed latencies, all clients reach the nodes in one
+/// order, which hides split votes.
+pub fn with_random_latencies(scenarios: &[fn()]) {
+    for seed in 2..support::pick(3, 22) {
+        println!("seed {seed}");
+        LATENCY_SEED.set(Some(seed));
+        scenarios.iter().for_each(|scenario| scenario());
+    }
+    LATENCY_SEED.set(None);
 }
 
 pub fn set_round_trip(world: &World, round_trip: Duration) {

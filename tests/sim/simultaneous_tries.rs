@@ -297,6 +297,58 @@ fn leftover_keys_are_not_reported_as_a_holder() {
     }
 }
 
+/// The losers of a split vote must not pause until the work has ended, and then find the set free.
+#[test]
+fn short_work_under_a_set_runs_once() {
+    let world = World::new(3, 3, false);
+    let hosts = [(); 10].map(|()| process(&world, TTL));
+    (0..3).for_each(|node| world.server(node).latency(ms(1), ms(3)));
+    let runs = (0..60).map(|_| {
+        let calls = hosts.each_ref().map(|(process, client)| {
+            let (clock, set) = (world.clone(), client.lock_all(["a", "b"]));
+            world.spawn(*process, async move {
+                clock.sleep(clock.span(ms(0), ms(3))).await;
+                set.try_run(async |_| clock.sleep(ms(40)).await).await
+            })
+        });
+        let outcomes = calls.iter().map(|call| finish(&world, call, TTL).unwrap());
+        let runs = outcomes.flatten().count();
+        run(&world, ms(100));
+        runs
+    });
+    // A try that has met no holder is repeated after a random pause, which now and then outlasts the work.
+    let runs = Vec::from_iter(runs);
+    assert!(runs.iter().all(|runs| (1..=2).contains(runs)), "{runs:?}");
+    assert!(runs.iter().sum::<usize>() <= 62, "{runs:?}");
+}
+
+/// The only permit without a holder has the keys of two dead clients, so each try takes several node timeouts.
+#[test]
+fn try_run_starts_no_try_after_four_seconds() {
+    let world = world(3);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let take = |name| world.spawn(holder.0, holder.1.lock(name).acquire());
+    let mut held =
+        Vec::from(["job/1", "job/2", "job/0"].map(|name| finish(&world, &take(name), TTL)));
+    run(&world, ms(10));
+    for (node, digit) in ["e", "f"].into_iter().enumerate() {
+        world
+            .server(node)
+            .overwrite("job/0", &digit.repeat(40), ms(60_000));
+    }
+    held.pop();
+    run(&world, ms(100));
+    let once = world.spawn(me.0, me.1.semaphore("job", 3).try_acquire());
+    let one_try = finish(&world, &once, TTL)
+        .unwrap_err()
+        .attempt()
+        .unwrap()
+        .waited();
+    let call = world.spawn(me.0, me.1.semaphore("job", 3).try_run(async |_| ()));
+    let outcome = finish(&world, &call, ms(4_100) + one_try);
+    assert!(outcome.is_err_and(|error| !error.is_contended()));
+}
+
 #[test]
 fn held_lock_is_contended_for_lock_set_and_semaphore() {
     let world = world(3);

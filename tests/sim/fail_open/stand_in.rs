@@ -1,12 +1,15 @@
 //! While the nodes answer but have no vote, fail-open callers of different clients still exclude each other.
 
+use std::cell::RefCell;
 use std::future::ready;
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
+use quorumlock::WaitLimit;
 use quorumlock::testing::world::World;
 
 use super::{NODE_TIMEOUT, Process, TTL, assert_in_order, done, on_majority, run_job, start};
-use crate::common::{JOB, acquire, connected, finish, heal, ms, run, world};
+use crate::common::{JOB, acquire, connected, finish, heal, ms, run, with_random_latencies, world};
 
 fn hosts(world: &World) -> [Process; 4] {
     [(); 4].map(|()| connected(world, world.cluster().config()))
@@ -61,7 +64,6 @@ fn periodic_job_runs_once_after_split_votes() {
     }
 }
 
-/// The work takes longer than a caller waits for the stand-in at a time.
 #[test]
 fn waiting_callers_work_in_turn() {
     let world = world(3);
@@ -73,6 +75,101 @@ fn waiting_callers_work_in_turn() {
     runs.sort_by_key(|run| run.began);
     assert_in_order(&runs);
     assert!(runs.iter().all(|run| !run.is_locked));
+}
+
+#[test]
+fn hosts_work_in_order_of_arrival() {
+    for nodes in [1, 3] {
+        let world = world(nodes);
+        let hosts = [(); 6].map(|()| connected(&world, world.cluster().config()));
+        restart_all(&world);
+        let calls = hosts.each_ref().map(|who| {
+            run(&world, ms(170));
+            start(&world, who, &who.1.lock(JOB), ms(1_300))
+        });
+        let runs = calls.map(|call| done(&world, &call));
+        assert_in_order(&runs);
+        assert!(runs.iter().all(|run| !run.is_locked));
+    }
+}
+
+#[test]
+fn one_host_at_most_works_unlocked_after_the_votes_return() {
+    let world = world(1);
+    let hosts = [(); 8].map(|()| connected(&world, world.cluster().config()));
+    restart_all(&world);
+    run(&world, TTL - ms(500));
+    let were_locked = Rc::new(RefCell::new(Vec::new()));
+    for (process, client) in &hosts {
+        let lock = client.lock(JOB).fail_open();
+        let (clock, were_locked) = (world.clone(), Rc::clone(&were_locked));
+        drop(world.spawn(*process, async move {
+            loop {
+                let work = async |held: Option<_>| {
+                    were_locked.borrow_mut().push(held.is_some());
+                    clock.sleep(ms(30)).await;
+                };
+                lock.run(work).await.unwrap();
+            }
+        }));
+    }
+    run(&world, ms(3_000));
+    world.end();
+    let were_locked = were_locked.take();
+    let first = were_locked.iter().position(|&is_locked| is_locked).unwrap();
+    let late = were_locked[first..].iter().filter(|&&is_locked| !is_locked);
+    assert!(first > 8 && late.count() <= 1, "{were_locked:?}");
+}
+
+/// The obstacle is another host's stand-in, or a holder that has restored its key.
+#[test]
+fn wait_ends_with_the_callers_limits() {
+    for has_holder in [false, true] {
+        let world = world(3);
+        let [first, me, ..] = hosts(&world);
+        let _guard = has_holder.then(|| acquire(&world, &first));
+        restart_all(&world);
+        let _working = (!has_holder).then(|| start(&world, &first, &first.1.lock(JOB), 3 * TTL));
+        run(&world, TTL / 2);
+        for (lock, limit, within) in [
+            (
+                me.1.lock(JOB).retry_attempts(2),
+                WaitLimit::Attempts(2),
+                ms(200),
+            ),
+            (
+                me.1.lock(JOB).wait(ms(2_500)),
+                WaitLimit::Time(ms(2_500)),
+                ms(2_600),
+            ),
+        ] {
+            let call = start(&world, &me, &lock, ms(1));
+            let error = finish(&world, &call, within).unwrap_err();
+            assert!(error.is_contended(), "{error}");
+            assert_eq!(error.attempt().unwrap().limit(), Some(limit));
+        }
+    }
+}
+
+/// The minimum rests on two of three nodes, of which one then fails. No host can see the holder, or get the lock.
+#[test]
+fn one_host_repeats_the_work_of_a_hidden_holder() {
+    let world = world(3);
+    let hosts = hosts(&world);
+    let has_run = |(process, client): &Process| {
+        let lock = client.lock(JOB).at_least(5 * TTL).fail_open();
+        let call = world.spawn(*process, lock.try_run(async |_| ()));
+        finish(&world, &call, TTL).unwrap().is_some()
+    };
+    world.link(hosts[0].0, 2).swallow();
+    assert!(has_run(&hosts[0]));
+    run(&world, ms(1_000));
+    world.server(1).kill();
+    run(&world, ms(300));
+    assert_eq!(
+        Vec::from_iter(hosts[1..].iter().map(has_run)),
+        [true, false, false]
+    );
 }
 
 /// The stand-in then rests on the node whose grant came after the quorum.
@@ -241,4 +338,28 @@ fn unconfirmed_minimum_is_set_at_the_release() {
     run(&world, TTL);
     let call = world.spawn(process, other.lock(JOB).fail_open().try_run(async |_| ()));
     assert_eq!(finish(&world, &call, TTL).unwrap(), None);
+}
+
+/// The scenario of the unconfirmed minimum is left out, because it times its fault by the fixed latencies.
+#[support::tier(standard, "repeats other tests")]
+#[test]
+fn scenarios_hold_with_random_latencies() {
+    with_random_latencies(&[
+        periodic_job_runs_once_in_each_period,
+        periodic_job_runs_once_after_split_votes,
+        waiting_callers_work_in_turn,
+        hosts_work_in_order_of_arrival,
+        one_host_at_most_works_unlocked_after_the_votes_return,
+        wait_ends_with_the_callers_limits,
+        one_host_repeats_the_work_of_a_hidden_holder,
+        long_work_keeps_the_stand_in_when_a_node_fails,
+        caller_waits_for_a_holder_that_has_restored_its_key,
+        stand_in_leaves_the_key_to_a_late_holder,
+        stand_in_is_not_listed,
+        waiting_caller_goes_on_when_the_nodes_fail,
+        waiting_caller_takes_the_lock_when_the_votes_return,
+        second_fault_at_any_step_does_not_delay_work_with_a_minimum,
+        fill_that_finds_its_value_keeps_no_minimum,
+        slow_nodes_keep_the_minimum,
+    ]);
 }
