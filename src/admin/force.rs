@@ -70,6 +70,9 @@ impl Client {
     /// node timeout, and until then another client may get the lock. Only a resource that checks [fencing
     /// tokens](crate::FencingToken) is protected meanwhile. An exclusive holder in this client learns of the loss at once.
     ///
+    /// A holder sends no extensions in the last TTL before its `max_hold`. After a forced release in that time, it works on
+    /// until `max_hold`, and the alert `QuorumlockLost` does not fire.
+    ///
     /// # Guarantee
     /// After `Ok`, the holder cannot restore its lock, unless all nodes on which its key was deleted fail or lose their
     /// data before it hears from one of them. On Redis and Valkey, that needs a holder of release 0.1.15 or later, and

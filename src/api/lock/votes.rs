@@ -18,9 +18,9 @@ impl Lock {
     /// no vote). If the acquisition fails for that reason, and enough nodes regain their votes within `limit`, it waits
     /// until then and starts once more. This is independent of [`Lock::wait`], and also applies to a single try.
     ///
-    /// The option is meant for short-lived processes. An empty node's restart delay may begin only when a client first
-    /// connects, so the first job after a restart would otherwise fail although all nodes are healthy. The call does
-    /// not wait if another client could have had a quorum without the restarted nodes.
+    /// The option is meant for callers that lock rarely. An empty node's restart delay may begin only when a client next
+    /// asks for a lock, so the first job after a restart or flush would otherwise fail although all nodes are healthy. The
+    /// call does not wait if another client could have had a quorum without the restarted nodes.
     pub fn wait_for_votes(mut self, limit: Duration) -> Self {
         Arc::make_mut(self.options.get_or_insert_default()).wait_for_votes = limit;
         self
