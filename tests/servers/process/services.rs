@@ -146,7 +146,7 @@ fn examples_pass_their_own_tests() {
 fn axum_example_reports_readiness_and_steps_down_on_sigterm() {
     let nodes = Cluster::start(3);
     let (mut first, _) = start_axum(&nodes);
-    first.says("sends the digest");
+    first.says(" leads in term ");
     let (mut second, address) = start_axum(&nodes);
     let readiness = || answer(request(&address, "GET /health/locks")).0;
     assert!(eventually(STEP_TIMEOUT, || readiness() == 200));

@@ -4,9 +4,10 @@
 //! |---|---|
 //! | `settings.rs` | the lock settings inside the service's own config file |
 //! | `main.rs` | a route for monitoring, and graceful shutdown |
-//! | `previews.rs` | a lock that fails open, because it only saves work |
+//! | `previews.rs` | a lock that fails open, because it only saves work, and its waiters at shutdown |
 //! | `reports.rs` | a lock that fails closed, around work that outlives a cancelled request, and the status for each error |
-//! | `scheduler.rs` | an election that steps down on SIGTERM, and its test on tokio's paused clock |
+//! | `scheduler.rs` | an election that steps down on SIGTERM |
+//! | `digest.rs` | a job on a timer that is aligned to the wall clock, and its test on tokio's paused clock |
 //!
 //! ```text
 //! scripts/cluster up
@@ -18,12 +19,14 @@
 //! curl -i -X POST 'http://127.0.0.1:8080/reports/march?ms=5000'    # twice, in two terminals
 //! ```
 
+mod digest;
 mod previews;
 mod reports;
 mod scheduler;
 mod settings;
 
 use std::error::Error;
+use std::time::SystemTime;
 
 use axum::Router;
 use axum::extract::State;
@@ -42,10 +45,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Creating a client does no I/O, so the service can start even while its nodes are down.
     let client = Client::with_config(settings.locks)?;
     let reports = Reports::new(client.clone());
+    let shutdown = CancellationToken::new();
     let routes = Router::new()
         .route("/health/locks", get(lock_health))
-        .route("/previews/{name}", get(previews::show))
         .with_state(client.clone())
+        .route("/previews/{name}", get(previews::show))
+        .with_state((client.clone(), shutdown.clone()))
         .route("/reports/{name}", post(reports::write))
         .with_state(reports.clone());
     let listener = TcpListener::bind(settings.listen).await?;
@@ -60,7 +65,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     });
 
-    let shutdown = CancellationToken::new();
     let signal = async {
         services::told_to_end().await?;
         shutdown.cancel();
@@ -72,10 +76,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .with_graceful_shutdown(shutdown.clone().cancelled_owned())
             .await?)
     };
-    let digest = |term| println!("{address} sends the digest in term {term}");
-    let election = async { Ok(scheduler::run(&client, &address, &shutdown, digest).await?) };
-    // The leader steps down at once, while the server still finishes its requests.
-    tokio::try_join!(signal, server, election)?;
+    let election = async { Ok(scheduler::run(&client, &address, &shutdown).await?) };
+    let timer = async {
+        let send = |token| println!("{address} sends the digest, token {token}");
+        let hourly = digest::hourly(&client, SystemTime::now, send);
+        shutdown.run_until_cancelled(hourly).await;
+        Ok(())
+    };
+    // The leader steps down and the timer stops at once, while the server still finishes its requests.
+    tokio::try_join!(signal, server, election, timer)?;
     reports.finished().await;
 
     // Wait until the nodes have confirmed the releases.

@@ -98,6 +98,7 @@ pub enum Refusal {
     Lock(RunError),
     Store(StoreError),
     Panic(JoinError),
+    Shutdown,
 }
 
 impl From<RunError> for Refusal {
@@ -132,6 +133,10 @@ impl IntoResponse for Refusal {
             Refusal::Lock(error) => broken(&error),
             Refusal::Store(error) => broken(&error),
             Refusal::Panic(error) => broken(&error),
+            // Another instance can serve the request at once.
+            Refusal::Shutdown => {
+                (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
+            }
         }
     }
 }
