@@ -1,9 +1,13 @@
 //! The recipes of docs/recipes.md and docs/guide.md for request handlers, jobs, tickets and shutdown.
 
+mod fail_open_shutdown;
+mod fail_open_until_sigterm;
 mod http_status;
 mod job_outages;
 mod job_takeovers;
+mod job_timer;
 mod on_timer;
+mod rare_callers;
 mod renderings;
 mod request_timeouts;
 mod reservations;
@@ -13,6 +17,7 @@ mod run_to_end;
 mod run_until_sigterm;
 mod seat;
 mod serve;
+mod stderr;
 mod thumbnail;
 
 use std::future::pending;
@@ -41,6 +46,7 @@ fn page_shows_the_tested_code() {
     for (page, file) in [
         (guide, include_str!("thumbnail.rs")),
         (recipes, include_str!("../../../examples/cache/recipe.rs")),
+        (recipes, include_str!("fail_open_until_sigterm.rs")),
         (recipes, include_str!("http_status.rs")),
         (recipes, include_str!("on_timer.rs")),
         (recipes, include_str!("run_anyway.rs")),

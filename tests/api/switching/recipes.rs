@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorumlock::{Client, Config, Guard, Lock, LockState, RenewTicketError, RestartGuard};
+use quorumlock::{Client, Config, Guard, Lock, LockState, RenewTicketError};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub async fn try_lock(lock: Lock) -> Result<Option<Guard>> {
@@ -23,7 +23,7 @@ pub fn like_rslock(config: Config) -> Config {
 }
 
 pub async fn may_send_alert(client: &Client) -> Result<bool> {
-    let cooldown = client.lock("alert").at_least(Duration::from_secs(300));
+    let cooldown = client.lock("alert").at_least(Duration::from_mins(5));
     Ok(try_lock(cooldown.long_leases(true)).await?.is_some())
 }
 
@@ -73,8 +73,4 @@ pub async fn is_locked(client: &Client, name: &str) -> Result<bool> {
         state if state.is_held() => Ok(true),
         _ => bail!("cannot tell: {status}"),
     }
-}
-
-pub fn for_tests(config: Config) -> Config {
-    config.restart_guard(RestartGuard::Off)
 }

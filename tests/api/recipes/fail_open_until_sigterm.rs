@@ -1,0 +1,26 @@
+//! "Report readiness and shut down" in docs/recipes.md.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use quorumlock::{AcquireError, FailOpen, Held};
+
+pub async fn fail_open_until_sigterm<W: Future>(
+    lock: FailOpen,
+    sigterm: impl Future<Output = ()>,
+    work: impl FnOnce(Option<Held>) -> W,
+) -> Result<Option<W::Output>, AcquireError> {
+    let has_started = AtomicBool::new(false);
+    let mut call = std::pin::pin!(lock.run(|held| {
+        has_started.store(true, Relaxed);
+        work(held)
+    }));
+    tokio::select! {
+        biased;
+        () = sigterm => {}
+        output = &mut call => return output.map(Some),
+    }
+    if has_started.load(Relaxed) {
+        return call.await.map(Some);
+    }
+    Ok(None)
+}
