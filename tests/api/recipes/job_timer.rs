@@ -37,10 +37,13 @@ async fn four_hours(
         runs.borrow_mut().push(hour);
         Ok(())
     };
+    // Even with a paused clock, each extension and each retry costs real time, so these settings keep them rare.
+    let config = cluster.config().ttl(MINUTE).retry_delay(20 * SECOND);
     let replicas = (0..3).map(async |index| {
         let now = wall_clock(index * 5 * SECOND);
         sleep(index * 20 * MINUTE).await;
-        hourly(&cluster.client(), now, &report).await;
+        let client = cluster.client_with(config.clone()).unwrap();
+        hourly(&client, now, &report).await;
     });
     let ended = timeout(5 * HOUR - MINUTE, join_all(replicas)).await;
     assert!(ended.is_err(), "the timers have stopped");
@@ -96,18 +99,18 @@ async fn outage_stops_no_later_run() {
     for (fault, begin, length, expected) in [
         (Node::kill as fn(&Node), before, 5, &[1, 2, 3, 4][..]),
         (Node::hang, during, 5, &[1, 2, 3, 4]),
-        (Node::hang, before, 40, &[1, 3, 4]),
-        (Node::kill, during, 40, &[1, 3, 4]),
+        (Node::hang, before, 35, &[1, 3, 4]),
+        (Node::kill, during, 35, &[1, 3, 4]),
     ] {
-        let cluster = Cluster::with_tokio_clock(3);
+        let cluster = Cluster::with_tokio_clock(1);
         let outage = async {
             sleep(begin).await;
-            cluster.nodes().iter().for_each(fault);
+            fault(&cluster.node(0));
             sleep(length * MINUTE).await;
-            cluster.nodes().iter().for_each(Node::heal);
+            cluster.node(0).heal();
         };
         let work = async |_hour| {
-            sleep(MINUTE).await;
+            sleep(2 * MINUTE).await;
             Ok(())
         };
         let ((runs, lines), ()) = join!(four_hours(&cluster, work), outage);
