@@ -217,7 +217,9 @@ fn late_grant_is_released() {
 /// The repeats come while a server recovers, from all clients that had a call in flight.
 #[test]
 fn release_is_repeated_once_a_second() {
-    let (world, caller) = one_node(PLAIN, TTL);
+    // With the default `max_ttl`, no probe is due in this time, whose commands would be counted too.
+    let world = world(1);
+    let caller = connected(&world, world.cluster().config().ttl(TTL));
     let link = world.link(caller.0, 0);
     link.hold();
     acquiring(&world, &caller, Duration::ZERO).unwrap_err();
