@@ -75,8 +75,8 @@ impl Client {
     ///
     /// # Guarantee
     /// After `Ok`, the holder cannot restore its lock, unless all nodes on which its key was deleted fail or lose their
-    /// data before it hears from one of them. On Redis and Valkey, that needs a holder of release 0.1.15 or later, and
-    /// for readers the operator's permission `+zrange`.
+    /// data before it hears from one of them. For readers on Redis and Valkey, that needs the
+    /// operator's permission `+zrange`.
     ///
     /// # Errors
     /// [`ForceReleaseError::Unconfirmed`] if too few nodes answered to be certain: call it again
