@@ -6,6 +6,7 @@ mod credentials;
 mod data_loss;
 mod emptied;
 mod errors;
+mod eviction;
 mod faults;
 mod half_open;
 mod hooks;
