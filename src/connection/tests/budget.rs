@@ -130,6 +130,19 @@ fn rejected_attempts_back_off() {
     }
 }
 
+/// A proxy hangs up while its server is down. A holder must be back before a new set has settled, and other clients
+/// spare the proxy.
+#[test]
+fn hang_ups_back_off_less_for_a_holder() {
+    let idle = pauses(&mut Bench::new(0), reject(FaultKind::ConnectionLost));
+    assert_within(&idle[idle.len() - 8..], 1.0, 2.0);
+    let mut holder = Bench::new(0);
+    holder.node.set_activity(Activity::Holding);
+    let holding = pauses(&mut holder, reject(FaultKind::ConnectionLost));
+    assert_within(&holding, 0.0, 0.5);
+    assert_within(&holding[holding.len() - 8..], 0.25, 0.5);
+}
+
 #[test]
 fn refused_logins_back_off_less_for_a_holder() {
     let idle = pauses(&mut Bench::new(0), reject(FaultKind::Auth));

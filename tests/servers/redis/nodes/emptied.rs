@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorumlock::{Client, Config, ExtendError, Loss};
 
 use support::helpers::{MS, block_on, open};
-use support::{Cluster, SentinelService, Server, ShardedCluster};
+use support::{Cluster, Proxy, SentinelService, Server, ShardedCluster};
 
 /// A failure-detection timeout that never ends a test's primary.
 const NEVER: Duration = Duration::from_secs(600);
@@ -114,4 +114,29 @@ fn first_try_succeeds_once_new_servers_are_a_second_old() {
         let guard = block_on(client(&cluster.urls()).lock("job").try_acquire());
         assert!(guard.unwrap().is_held() && started.elapsed() >= 1_000 * MS);
     }
+}
+
+/// Without `INFO`, the new client cannot tell how old the server is. It reaches the server before the holder does.
+#[test]
+fn holder_beats_a_new_client_without_info() {
+    let user = "--user app on >secret ~* &* +@all -info";
+    let server = Server::builder().args(user.split(' ')).start();
+    let as_app = |url: String| {
+        let config = Config::new([url.replace("://", "://app:secret@")]);
+        open(config.node_timeout(2_000 * MS))
+    };
+    let address = Proxy::in_front_of(server.port());
+    let holder = as_app(address.url());
+    let guard = block_on(holder.lock("job").acquire()).unwrap();
+    address.refuse();
+    server.restart_empty();
+    let rival = as_app(server.url());
+    let tried = std::thread::spawn(move || block_on(rival.lock("job").try_acquire()));
+    let mut probe = server.patient_probe();
+    let is_marked = || probe.get("quorumlock:since").is_some();
+    assert!(support::eventually(20_000 * MS, is_marked));
+    address.reopen();
+    let refused = tried.join().unwrap().unwrap_err();
+    assert!(refused.is_contended(), "{refused}");
+    block_on(guard.release()).unwrap();
 }
