@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use quorumlock::Loss;
 use support::eventually;
-use support::helpers::{EVENTS_LIMIT, MS};
+use support::helpers::{EVENTS_LIMIT, MS, open};
 
-use super::clients::{GrantLog, Recorder, TTL, VOTE_DELAY, client, operator_sees_holder};
+use super::clients::{
+    GrantLog, IdleClient, Recorder, TTL, VOTE_DELAY, operator_sees_holder, settings,
+};
 use super::event::Event;
 use super::setup::{Deployment, Setup};
 
@@ -26,6 +28,8 @@ pub(super) struct Outcome {
     pub(super) loss: Option<Loss>,
     /// How long new locks were unavailable, or `None` if they never became available again.
     pub(super) stop: Option<Stop>,
+    /// Why the idle client's one try failed, after the event's wait was over.
+    pub(super) idle_error: Option<String>,
     /// Descriptions of any other failures that the clients saw.
     pub(super) complaints: Vec<String>,
 }
@@ -47,6 +51,10 @@ impl fmt::Display for Outcome {
             Some(stop) => write!(f, "no new lock for {:.1} s", stop.total.as_secs_f64())?,
             None => f.write_str("no new lock any more")?,
         }
+        match &self.idle_error {
+            Some(error) => write!(f, ", idle client refused ({error})")?,
+            None => f.write_str(", idle client served")?,
+        }
         (self.complaints.iter()).try_for_each(|complaint| write!(f, "; {complaint}"))
     }
 }
@@ -54,7 +62,7 @@ impl fmt::Display for Outcome {
 pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let mut deployment = Deployment::start(setup, &event.server());
     event.arrange(&mut deployment);
-    let client = |urls: &[String]| client(urls, event.guard());
+    let client = |urls: &[String]| open(settings(urls, event.guard()));
     let operator_urls = deployment.urls();
     let with_login = |url: &String| url.replace("://", &format!("://{}", event.login()));
     let urls: Vec<_> = operator_urls.iter().map(with_login).collect();
@@ -79,6 +87,8 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let is_held = || !recorder.record().guards.is_empty();
     assert!(eventually(EVENTS_LIMIT, is_held), "the holder got no lock");
     let first_wait = started.elapsed();
+    let idle = open(settings(&urls, event.guard()).prefix(event.idle_prefix()));
+    let idle = runtime.block_on(IdleClient::start(idle));
     runtime.spawn(recorder.clone().take_job(client(&urls)));
     runtime.spawn(recorder.clone().try_free_locks(client(&urls)));
     sleep(LEAD);
@@ -86,9 +96,10 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let struck = Instant::now();
     recorder.record().failed_tries = 0;
     event.strike(&deployment);
-    let later = client(&urls);
+    let later = client(event.later_urls(&deployment).as_ref().unwrap_or(&urls));
     runtime.spawn(recorder.clone().take_job(later.clone()));
     runtime.spawn(recorder.clone().wait_for_free_lock(later));
+    event.follow_later_client(&deployment);
     let mut complaints = Vec::new();
     let is_seen = runtime.block_on(operator_sees_holder(client(&operator_urls)));
     if !is_seen && matches!(event, Event::WritesRefused | Event::OperatorWithInfo) {
@@ -120,8 +131,19 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
         _ => {}
     }
 
+    // The other clients have had their locks, but a minority of the nodes may still be waiting for its votes.
+    sleep((ended + VOTE_DELAY).saturating_duration_since(Instant::now()));
+    let idle_error = match runtime.block_on(idle.try_once()) {
+        Ok(Some(())) => None,
+        Err(error) if error.is_retryable() => Some(error.to_string()),
+        other => {
+            complaints.push(format!("the idle client's try returned {other:?}"));
+            None
+        }
+    };
+
     let failed_tries = recorder.record().failed_tries;
-    if event == Event::AllInTurnTrusted && failed_tries > 0 {
+    if event.costs_no_try() && failed_tries > 0 {
         complaints.push(format!("{failed_tries} tries failed"));
     }
 
@@ -136,6 +158,7 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
         had_two_holders,
         loss,
         stop,
+        idle_error,
         complaints,
     }
 }

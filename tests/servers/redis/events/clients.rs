@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use quorumlock::{Client, Config, Guard, RestartGuard};
-use support::helpers::{MS, open};
+use quorumlock::{Client, Config, Guard, RestartGuard, RunError};
+use support::helpers::MS;
 
 /// The `ttl` and `max_ttl` of all clients. A lock needs a TTL this long to outlast the switchover to a new primary on a
 /// busy machine.
@@ -18,12 +18,12 @@ pub(super) const JOB: &str = "job";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) fn client(urls: &[String], guard: RestartGuard) -> Client {
+pub(super) fn settings(urls: &[String], guard: RestartGuard) -> Config {
     let config = Config::new(urls.to_vec())
         .ttl(TTL)
         .max_ttl(TTL)
         .restart_guard(guard);
-    open(config.node_timeout(1_000 * MS).wait(6 * VOTE_DELAY))
+    config.node_timeout(1_000 * MS).wait(6 * VOTE_DELAY)
 }
 
 #[derive(Default)]
@@ -81,6 +81,25 @@ impl Recorder {
         let granted = client.lock("later").acquire().await;
         let granted = granted.map(|_| Instant::now());
         self.record().later_grant = Some(granted.map_err(|error| error.to_string()));
+    }
+}
+
+/// A client that locks as rarely as a periodic job: once before the event, and once after the event's wait.
+pub(super) struct IdleClient(Client);
+
+impl IdleClient {
+    const LOCK: &str = "periodic";
+
+    /// Takes the first lock, and releases it.
+    pub(super) async fn start(client: Client) -> Self {
+        let first = client.lock(Self::LOCK).run(async |_held| ()).await;
+        first.expect("the idle client's first lock");
+        IdleClient(client)
+    }
+
+    /// Makes the one try. The result is `Ok(None)` if the lock, which no other client uses, was reported as held.
+    pub(super) async fn try_once(self) -> Result<Option<()>, RunError> {
+        self.0.lock(Self::LOCK).try_run(async |_held| ()).await
     }
 }
 

@@ -3,11 +3,11 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorumlock::RestartGuard;
-use support::helpers::{EVENTS_LIMIT, MS};
-use support::{Proxy, Server, ServerBuilder, cut_replication, eventually, replicate};
+use quorumlock::{Config, RestartGuard};
+use support::helpers::{EVENTS_LIMIT, MS, block_on, open, take};
+use support::{Proxy, Server, ServerBuilder, cut_replication, eventually, replicate, turn_over};
 
-use super::clients::VOTE_DELAY;
+use super::clients::{JOB, VOTE_DELAY};
 use super::setup::{Deployment, command};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,13 +52,27 @@ pub(super) enum Event {
     BacklogExpiry,
     /// The first clients start long after a planned failover, so no client has seen the failover happen.
     OldFailover,
+    /// The primaries are full caches, and turn over. They evict the marker of the idle client, which has a prefix of its
+    /// own, and keep the holder's key.
+    CacheTurnover,
+    /// All servers are replaced by empty ones, which get their addresses three seconds after their start, as behind a
+    /// readiness probe. A new client reaches them before the running ones.
+    LateAddress,
+    /// A client that lists only the first server runs before the others connect. Later that server dies.
+    StrayList,
 }
 
 /// How long a temporary condition lasts, such as an address that still leads to the old primary.
 const INTERLUDE: Duration = Duration::from_secs(1);
 
+/// How long a replaced server runs before clients can reach it.
+const READINESS_DELAY: Duration = Duration::from_secs(3);
+
+/// The key from which clients with the usual prefix learn since when a server has had its data.
+const MARKER: &str = "quorumlock:since";
+
 impl Event {
-    pub(super) const ALL: [Event; 20] = [
+    pub(super) const ALL: [Event; 23] = [
         Event::RestartWithAof,
         Event::RestartEmpty,
         Event::AllInTurn,
@@ -79,6 +93,9 @@ impl Event {
         Event::WritesRefused,
         Event::BacklogExpiry,
         Event::OldFailover,
+        Event::CacheTurnover,
+        Event::LateAddress,
+        Event::StrayList,
     ];
 
     /// The options of all data servers.
@@ -89,6 +106,7 @@ impl Event {
             | Event::AllAtOnce
             | Event::AllInTurnTrusted
             | Event::AllAtOnceTrusted => return Server::builder().aof(true),
+            Event::CacheTurnover => return Server::builder().cache(),
             Event::WritableReplica => "--replica-read-only no --repl-diskless-sync-delay 0",
             Event::MemberHasNewAddress => "--cluster-require-full-coverage no",
             Event::OperatorWithInfo => "--user app on >secret ~* &* +@all -@dangerous",
@@ -113,6 +131,14 @@ impl Event {
         }
     }
 
+    /// The prefix of the idle client. The busy clients would keep a marker that it shares with them from being evicted.
+    pub(super) fn idle_prefix(self) -> &'static str {
+        match self {
+            Event::CacheTurnover => "idle:",
+            _ => "quorumlock:",
+        }
+    }
+
     /// Completes the set-up before any client has used it.
     pub(super) fn arrange(self, deployment: &mut Deployment) {
         match (self, deployment) {
@@ -125,6 +151,12 @@ impl Event {
                 // The restart guard ignores the grants of the restarted member for a while, so wait until they count
                 // again.
                 sleep(VOTE_DELAY);
+            }
+            (Event::LateAddress, deployment) => {
+                if let Deployment::Independent(servers) = deployment {
+                    let addresses = Proxy::in_front_of_all(servers.iter().map(Server::port));
+                    *deployment = Deployment::Proxied(std::mem::take(servers), addresses);
+                }
             }
             _ => {}
         }
@@ -148,6 +180,14 @@ impl Event {
                     await_state(|| service.tenure() > VOTE_DELAY + 2 * INTERLUDE);
                 }
             }
+            Event::StrayList => block_on(async {
+                // With the default `max_ttl`, the record of this client's list outlasts the cell.
+                let config = Config::new([deployment.primary().url()]);
+                let stray = open(config.node_timeout(1_000 * MS));
+                let guard = take(&stray, "stray").await;
+                guard.release().await.expect("a release");
+                stray.close().await.expect("nothing left to release");
+            }),
             _ => {}
         }
     }
@@ -160,15 +200,11 @@ impl Event {
             Event::AllInTurn | Event::AllInTurnEmpty => restart_in_turn(deployment, INTERLUDE),
             Event::AllInTurnTrusted => restart_in_turn(deployment, 5 * INTERLUDE),
             Event::AllAtOnce | Event::AllAtOnceTrusted | Event::AllAtOnceEmpty => {
-                std::thread::scope(|scope| {
-                    for server in deployment.servers() {
-                        scope.spawn(|| server.stop());
-                    }
-                });
+                on_all_at_once(deployment, Server::stop);
                 deployment.servers().iter().for_each(Server::restart);
             }
             Event::PlannedFailover => deployment.fail_over(),
-            Event::Crash => deployment.crash(),
+            Event::Crash | Event::StrayList => deployment.crash(),
             Event::LossyFailover => deployment.force_failover(),
             Event::FlushAll => command(primary, "FLUSHALL"),
             Event::WritableReplica => match deployment {
@@ -194,7 +230,38 @@ impl Event {
                 command(promoted, &format!("CONFIG SET repl-backlog-ttl {seconds}"));
                 await_state(|| replication(promoted, "repl_backlog_active") == "0");
             }
+            Event::CacheTurnover => {
+                // In a cluster, even an idle client reads its marker, to learn which member owns the slot. So the marker
+                // stays in use there, and the origin beside it is evicted.
+                let is_cluster = matches!(deployment, Deployment::Cluster(..));
+                let suffix = if is_cluster { "origin" } else { "" };
+                let evicted = format!("{}*{suffix}", self.idle_prefix());
+                turn_over(deployment.primaries(), &evicted, &[&format!("*{{{JOB}}}")]);
+            }
+            Event::LateAddress => {
+                deployment.addresses().iter().for_each(Proxy::refuse);
+                on_all_at_once(deployment, Server::restart_empty);
+                sleep(READINESS_DELAY);
+            }
             Event::OperatorWithInfo | Event::OldFailover => {}
+        }
+    }
+
+    /// The URLs of the client that starts after the event, if they differ from those of the running clients.
+    pub(super) fn later_urls(self, deployment: &Deployment) -> Option<Vec<String>> {
+        // Bypassing the proxies lets this client win the race for the new servers in every run.
+        let direct = || deployment.servers().iter().map(Server::url).collect();
+        (self == Event::LateAddress).then(direct)
+    }
+
+    /// Runs the steps that follow the start of that client.
+    pub(super) fn follow_later_client(self, deployment: &Deployment) {
+        if self == Event::LateAddress {
+            for server in deployment.servers() {
+                let mut probe = server.patient_probe();
+                assert!(eventually(EVENTS_LIMIT, || probe.get(MARKER).is_some()));
+            }
+            deployment.addresses().iter().for_each(Proxy::reopen);
         }
     }
 
@@ -209,6 +276,22 @@ impl Event {
             _ => {}
         }
     }
+
+    /// Whether every try of the client that runs throughout must succeed, even during the event.
+    pub(super) fn costs_no_try(self) -> bool {
+        matches!(
+            self,
+            Event::AllInTurnTrusted | Event::CacheTurnover | Event::StrayList
+        )
+    }
+}
+
+fn on_all_at_once(deployment: &Deployment, action: fn(&Server)) {
+    std::thread::scope(|scope| {
+        for server in deployment.servers() {
+            scope.spawn(move || action(server));
+        }
+    });
 }
 
 fn restart_in_turn(deployment: &Deployment, apart: Duration) {

@@ -46,10 +46,11 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
 
     let no_effect = Safe(Kept, GoOn);
     Some(match (setup, event) {
-        (_, OperatorWithInfo | WritesRefused) => no_effect,
+        (_, OperatorWithInfo | WritesRefused | CacheTurnover) => no_effect,
+        (OneServer | ThreeServers | FiveServers, LateAddress) => Safe(Kept, Pause),
 
         (ThreeServers | FiveServers, RestartWithAof | RestartEmpty | Crash | FlushAll) => no_effect,
-        (ThreeServers | FiveServers, WritableReplica) => no_effect,
+        (ThreeServers | FiveServers, WritableReplica | StrayList) => no_effect,
         (ThreeServers | FiveServers, AllInTurnTrusted | AllAtOnceTrusted) => no_effect,
         (ThreeServers | FiveServers, AllInTurn | AllAtOnce | AllInTurnEmpty) => Safe(Kept, Pause),
         (ThreeServers | FiveServers, AllAtOnceEmpty) => Safe(Kept, Pause),
@@ -81,6 +82,35 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
     })
 }
 
+/// What the idle client's one try gets, after the event's wait is over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IdleTry {
+    Served,
+    /// The try fails with an error that is retryable.
+    Refused,
+}
+
+/// The expected result of the idle client, in a cell that exists.
+pub(super) fn expected_idle_try(setup: Setup, event: Event) -> IdleTry {
+    use Event::*;
+    use Setup::*;
+
+    match (setup, event) {
+        // No server is left.
+        (OneServer, Crash) => IdleTry::Refused,
+        // Behind Sentinel, a missing marker always counts as a loss of data. No other client shares the evicted marker,
+        // so its wait begins with this try.
+        (Sentinel, CacheTurnover) => IdleTry::Refused,
+        _ => IdleTry::Served,
+    }
+}
+
+impl IdleTry {
+    pub(super) fn admits(self, outcome: &Outcome) -> bool {
+        outcome.idle_error.is_some() == (self == IdleTry::Refused)
+    }
+}
+
 impl Expected {
     /// Whether the outcome had two holders in a cell that is expected to be safe.
     fn is_unsafe(self, outcome: &Outcome) -> bool {
@@ -99,6 +129,7 @@ impl Expected {
                 after_event: Duration::ZERO,
                 ..stop
             }),
+            idle_error: outcome.idle_error.clone(),
             complaints: outcome.complaints.clone(),
             ..*outcome
         };
@@ -140,6 +171,7 @@ fn only_slowness_is_retried() {
             had_two_holders,
             loss,
             stop,
+            idle_error: None,
             complaints: Vec::new(),
         };
         Expected::Safe(HeldLock::Kept, NewLocks::Pause).is_only_slow(&outcome)

@@ -1,8 +1,11 @@
 //! The event matrix: each Redis set-up under each restart, failover and operator action that can happen to it.
 //!
-//! In every cell a holder, a waiter, a client that starts after the event, and an operator use real servers. The cell
-//! records whether there were two holders, whether the lock was kept, and for how long no new locks were granted.
+//! In every cell a holder, a waiter, a client that starts after the event, an idle client and an operator use real
+//! servers. The cell records whether there were two holders, whether the lock was kept, for how long no new locks were
+//! granted, and whether the idle client's one try after that pause succeeded.
 //! `expected.rs` defines the expected outcome of each cell, and `docs.rs` checks that the documentation agrees with it.
+//!
+//! The standard tier runs a few cells, for the events that ordinary deployments meet.
 //!
 //! ```text
 //! scripts/test --full events                                                          # all cells
@@ -24,10 +27,10 @@ use tokio::sync::Semaphore;
 
 use self::cell::Outcome;
 use self::event::Event;
-use self::expected::expected;
+use self::expected::{expected, expected_idle_try};
 use self::setup::Setup;
 
-/// How many cells run at once, over all set-ups. A cell mostly waits, but has up to six servers and five clients.
+/// How many cells run at once, over all set-ups. A cell mostly waits, but has up to six servers and six clients.
 const SIDE_BY_SIDE: u32 = 10;
 static MACHINE: Semaphore = Semaphore::const_new(SIDE_BY_SIDE as usize);
 
@@ -74,10 +77,15 @@ fn run_cells(setup: Setup, events: &[Event], share: u32) -> Vec<Option<Outcome>>
 fn assert_row(setup: Setup) {
     let mut events = chosen_events();
     events.retain(|event| expected(setup, *event).is_some());
-    let outcomes = run_cells(setup, &events, 1);
+    assert_cells(setup, &events);
+}
+
+fn assert_cells(setup: Setup, events: &[Event]) {
+    let outcomes = run_cells(setup, events, 1);
     let mut failures = Vec::new();
-    for (event, mut outcome) in events.into_iter().zip(outcomes) {
+    for (&event, mut outcome) in events.iter().zip(outcomes) {
         let expected = expected(setup, event).expect("a cell");
+        let idle_try = expected_idle_try(setup, event);
         // A cell that was only slow is retried with fewer cells running beside it.
         if outcome
             .as_ref()
@@ -86,12 +94,28 @@ fn assert_row(setup: Setup) {
             outcome = run_cells(setup, &[event], SIDE_BY_SIDE / 2).remove(0);
         }
         match outcome {
-            Some(outcome) if expected.admits(&outcome) => {}
-            Some(outcome) => failures.push(format!("{event:?}: {outcome}; expected {expected:?}")),
+            Some(outcome) if expected.admits(&outcome) && idle_try.admits(&outcome) => {}
+            Some(outcome) => failures.push(format!(
+                "{event:?}: {outcome}; expected {expected:?}, {idle_try:?}"
+            )),
             None => failures.push(format!("{event:?}: panicked")),
         }
     }
     assert!(failures.is_empty(), "{setup:?}\n{}", failures.join("\n"));
+}
+
+#[test]
+fn ordinary_events_on_one_server() {
+    assert_cells(
+        Setup::OneServer,
+        &[Event::CacheTurnover, Event::LateAddress],
+    );
+}
+
+#[test]
+fn ordinary_events_on_three_servers() {
+    let events = [Event::CacheTurnover, Event::LateAddress, Event::StrayList];
+    assert_cells(Setup::ThreeServers, &events);
 }
 
 /// The holder notices the flush only at its next extension, two seconds later. By then the new client has the lock.

@@ -46,6 +46,8 @@ impl Setup {
 #[expect(clippy::large_enum_variant, reason = "each case has one")]
 pub(super) enum Deployment {
     Independent(Vec<Server>),
+    /// Independent servers, each with a proxy as its address.
+    Proxied(Vec<Server>, Vec<Proxy>),
     OneAddress([Server; 2], Proxy),
     Sentinel(Box<SentinelService>),
     /// A Redis Cluster. If there is a proxy, it is the only address in the clients' URL.
@@ -83,6 +85,7 @@ impl Deployment {
     pub(super) fn urls(&self) -> Vec<String> {
         match self {
             Deployment::Independent(servers) => servers.iter().map(Server::url).collect(),
+            Deployment::Proxied(_, addresses) => addresses.iter().map(Proxy::url).collect(),
             Deployment::OneAddress(_, address) => vec![address.url()],
             Deployment::Sentinel(service) => vec![service.url()],
             Deployment::Cluster(cluster, None) => vec![cluster.url()],
@@ -94,7 +97,7 @@ impl Deployment {
 
     pub(super) fn servers(&self) -> &[Server] {
         match self {
-            Deployment::Independent(servers) => servers,
+            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => servers,
             Deployment::OneAddress(servers, _) => servers,
             Deployment::Sentinel(service) => &service.servers,
             Deployment::Cluster(cluster, _) => &cluster.servers,
@@ -105,10 +108,21 @@ impl Deployment {
         &self.servers()[0]
     }
 
+    /// The servers that were started as primaries.
+    pub(super) fn primaries(&self) -> &[Server] {
+        match self {
+            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => servers,
+            Deployment::OneAddress(..) | Deployment::Sentinel(_) => &self.servers()[..1],
+            Deployment::Cluster(cluster, _) => &cluster.servers[..cluster.shards()],
+        }
+    }
+
     /// The replica that takes over from the first server.
     pub(super) fn replica(&self) -> &Server {
         match self {
-            Deployment::Independent(_) => panic!("independent servers have no replica"),
+            Deployment::Independent(_) | Deployment::Proxied(..) => {
+                panic!("independent servers have no replica")
+            }
             Deployment::Cluster(cluster, _) => &cluster.servers[cluster.replica_of(0)],
             _ => &self.servers()[1],
         }
@@ -119,6 +133,14 @@ impl Deployment {
         match self {
             Deployment::OneAddress(_, proxy) | Deployment::Cluster(_, Some(proxy)) => proxy,
             _ => panic!("clients reach these servers directly"),
+        }
+    }
+
+    /// The proxies in front of independent servers.
+    pub(super) fn addresses(&self) -> &[Proxy] {
+        match self {
+            Deployment::Proxied(_, addresses) => addresses,
+            _ => panic!("these servers have no proxy each"),
         }
     }
 
