@@ -134,11 +134,17 @@ fn rejected_attempts_back_off() {
 /// spare the proxy.
 #[test]
 fn hang_ups_back_off_less_for_a_holder() {
-    let idle = pauses(&mut Bench::new(0), reject(FaultKind::ConnectionLost));
+    let after_hang_ups = |bench: &mut Bench| {
+        let mut pauses = pauses(bench, reject(FaultKind::ConnectionLost));
+        // A hang-up on `HELLO` is followed at once by an attempt without that command.
+        pauses.retain(|pause| *pause > 2.0 * STEP.as_secs_f64());
+        pauses
+    };
+    let idle = after_hang_ups(&mut Bench::new(0));
     assert_within(&idle[idle.len() - 8..], 1.0, 2.0);
     let mut holder = Bench::new(0);
     holder.node.set_activity(Activity::Holding);
-    let holding = pauses(&mut holder, reject(FaultKind::ConnectionLost));
+    let holding = after_hang_ups(&mut holder);
     assert_within(&holding, 0.0, 0.5);
     assert_within(&holding[holding.len() - 8..], 0.25, 0.5);
 }
