@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use quorumlock::{AcquireError, Client, Config, FaultKind, RestartGuard};
 
-use support::helpers::{EVENTS_LIMIT, MS, block_on, key, open, patient, take};
+use support::helpers::{MS, block_on, key, open, patient, take};
 use support::nodes::{Said, said};
-use support::{Cluster, Server, encode, eventually, replicate, turn_over};
+use support::{Cluster, Proxy, Server, encode, eventually, replicate, turn_over};
 
 const MARKER: &str = "quorumlock:since";
 const ORIGIN: &str = "quorumlock:*:origin";
@@ -15,6 +15,9 @@ const ORIGIN: &str = "quorumlock:*:origin";
 /// The TTL of the tests that must outlast `restart_delay`, and a server's age that does so however it is rounded.
 const SHORT_TTL: Duration = Duration::from_secs(1);
 const OLD_AGE: Duration = Duration::from_secs(5);
+
+/// How long a client or a server may take to react, on a busy machine.
+const LIMIT: Duration = Duration::from_secs(20);
 
 /// Caches whose statistics show one flush, from before their first use.
 fn caches(count: usize) -> Cluster {
@@ -36,11 +39,15 @@ fn try_once(client: &Client) -> Result<(), AcquireError> {
     block_on(client.lock("periodic").try_acquire()).map(drop)
 }
 
+/// Asserts that no try succeeds, and that a node lacks its vote. The first tries may precede a reconnect.
 #[track_caller]
 fn assert_waits(client: &Client, case: &str) {
-    let error = try_once(client).expect_err(case);
-    let has_no_vote = said(&error).contains(&Said::Failed(FaultKind::Restarting));
-    assert!(has_no_vote && error.is_retryable(), "{case}: {error}");
+    let has_no_vote = || {
+        let error = try_once(client).expect_err(case);
+        assert!(error.is_retryable(), "{case}: {error}");
+        said(&error).contains(&Said::Failed(FaultKind::Restarting))
+    };
+    assert!(eventually(LIMIT, has_no_vote), "{case}");
 }
 
 fn run(server: &Server, command: &[&str]) {
@@ -73,8 +80,12 @@ fn turnovers_cost_an_idle_client_no_try() {
         let before = markers();
         for _ in 0..2 {
             turn_over(caches.iter(), MARKER, &[]);
-            try_once(&client).unwrap();
-            assert!(eventually(EVENTS_LIMIT, || markers() == before));
+            // A server's pool of candidates for eviction may still list the marker, and so evict it once more.
+            let is_put_back = || {
+                try_once(&client).unwrap();
+                markers() == before
+            };
+            assert!(eventually(LIMIT, is_put_back));
         }
     });
 }
@@ -185,7 +196,10 @@ fn running_client_waits_after_a_loss_on_a_cache() {
     side_by_side(losses, |loss| {
         let caches = caches(1);
         let cache = &caches[0];
-        let client = running(defaults(caches.urls()));
+        let address = Proxy::in_front_of(cache.port());
+        let client = running(defaults(vec![address.url()]));
+        // A client that reconnected at once would notice the loss before the cache is full again.
+        address.turn_away();
         let fill = || turn_over([cache], MARKER, &[]);
         match loss {
             Flush => {
@@ -196,7 +210,7 @@ fn running_client_waits_after_a_loss_on_a_cache() {
                 fill();
                 cache.probe().send(&encode(&["FLUSHALL"])).unwrap();
                 let mut probe = cache.patient_probe();
-                assert!(eventually(EVENTS_LIMIT, || probe.keys("page:*").is_empty()));
+                assert!(eventually(LIMIT, || probe.keys("page:*").is_empty()));
             }
             FlushAndRefill => {
                 run(cache, &["FLUSHALL"]);
@@ -211,6 +225,7 @@ fn running_client_waits_after_a_loss_on_a_cache() {
                 fill();
             }
         }
+        address.reopen();
         assert_waits(&client, &format!("{loss:?}"));
     });
 }
