@@ -46,7 +46,10 @@ pub(super) struct Stop {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(["one holder, ", "TWO HOLDERS, "][usize::from(self.had_two_holders)])?;
-        f.write_str(["lock lost, ", "lock kept, "][usize::from(self.loss.is_none())])?;
+        match self.loss {
+            Some(loss) => write!(f, "lock lost ({loss:?}), ")?,
+            None => f.write_str("lock kept, ")?,
+        }
         match self.stop {
             Some(stop) => write!(f, "no new lock for {:.1} s", stop.total.as_secs_f64())?,
             None => f.write_str("no new lock any more")?,

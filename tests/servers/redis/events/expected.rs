@@ -105,6 +105,12 @@ pub(super) fn expected_idle_try(setup: Setup, event: Event) -> IdleTry {
     }
 }
 
+/// Whether the holder has given up its lock because it needed over a second to return to the replaced servers. A busy
+/// machine explains that, as it explains an expired lock.
+pub(super) fn is_late_holder(event: Event, outcome: &Outcome) -> bool {
+    event == Event::LateAddress && outcome.loss == Some(Loss::Deleted) && !outcome.had_two_holders
+}
+
 impl IdleTry {
     pub(super) fn admits(self, outcome: &Outcome) -> bool {
         outcome.idle_error.is_some() == (self == IdleTry::Refused)

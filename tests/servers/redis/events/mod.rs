@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 
 use self::cell::Outcome;
 use self::event::Event;
-use self::expected::{expected, expected_idle_try};
+use self::expected::{expected, expected_idle_try, is_late_holder};
 use self::setup::Setup;
 
 /// How many cells run at once, over all set-ups. A cell mostly waits, but has up to six servers and six clients.
@@ -89,7 +89,7 @@ fn assert_cells(setup: Setup, events: &[Event]) {
         // A cell that was only slow is retried with fewer cells running beside it.
         if outcome
             .as_ref()
-            .is_some_and(|outcome| expected.is_only_slow(outcome))
+            .is_some_and(|outcome| expected.is_only_slow(outcome) || is_late_holder(event, outcome))
         {
             outcome = run_cells(setup, &[event], SIDE_BY_SIDE / 2).remove(0);
         }
@@ -104,18 +104,17 @@ fn assert_cells(setup: Setup, events: &[Event]) {
     assert!(failures.is_empty(), "{setup:?}\n{}", failures.join("\n"));
 }
 
+/// These cells share one test, because they mostly wait and the test has the machine to itself.
 #[test]
-fn ordinary_events_on_one_server() {
-    assert_cells(
-        Setup::OneServer,
-        &[Event::CacheTurnover, Event::LateAddress],
-    );
-}
-
-#[test]
-fn ordinary_events_on_three_servers() {
-    let events = [Event::CacheTurnover, Event::LateAddress, Event::StrayList];
-    assert_cells(Setup::ThreeServers, &events);
+fn ordinary_events_on_one_and_three_servers() {
+    use Event::{CacheTurnover, LateAddress, StrayList};
+    thread::scope(|scope| {
+        scope.spawn(|| assert_cells(Setup::OneServer, &[CacheTurnover, LateAddress]));
+        assert_cells(
+            Setup::ThreeServers,
+            &[CacheTurnover, LateAddress, StrayList],
+        );
+    });
 }
 
 /// The holder notices the flush only at its next extension, two seconds later. By then the new client has the lock.
