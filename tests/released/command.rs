@@ -141,6 +141,8 @@ const SCENARIOS: &[&str] = &[
     // The following scenarios need version 0.1.10 or later.
     "$Q run --at-least 60s --label words pool/0 true && $Q --json release --force pool",
     "$Q --json marks 'hour*'",
+    // The following scenarios need version 0.1.15 or later.
+    "$Q run --max-hold 1h limited -c 'exit 7'",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
