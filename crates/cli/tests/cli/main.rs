@@ -33,6 +33,7 @@ mod sets;
 mod settings;
 mod shipped_files;
 mod signals;
+mod standbys;
 mod stores;
 mod terminal;
 mod tls;

@@ -167,7 +167,7 @@ fn jobs_on_zookeeper() {
     assert_all(&Store::at(format!("zookeeper://{}", server.hosts()[0])));
 }
 
-/// The standby's very first wait ends in the outage. The call that began during it knows of no runner, and gives up.
+/// The standby's very first wait ends in the outage. A call whose flag prevents standing by gives up.
 #[test]
 fn standby_outlasts_an_early_outage() {
     let server = Server::start();
@@ -178,7 +178,9 @@ fn standby_outlasts_an_early_outage() {
     let mut standby = cut_off.run("10s", daily, "echo ran");
     assert!(!eventually(Duration::from_secs(7), || standby.has_ended()));
     proxy.refuse();
-    let late = cut_off.run("7s", daily, "echo ran").finish();
+    let late = cut_off
+        .run("30s", &format!("--wait 7s {daily}"), "echo ran")
+        .finish();
     assert_eq!(late.code(), 69, "{late:?}");
     proxy.reopen();
     direct.end_jobs();
@@ -187,7 +189,7 @@ fn standby_outlasts_an_early_outage() {
     assert_eq!(runner.finish().code(), 3);
 }
 
-/// A failed run leaves the same mark as a running one, but no runner to stand by for. Nor is the holder of `--also` one.
+/// A node that answers, but grants nothing, counts as an outage too.
 #[test]
 fn retry_of_a_failed_tick_gives_up_in_an_outage() {
     let server = Server::start();
@@ -196,7 +198,9 @@ fn retry_of_a_failed_tick_gives_up_in_an_outage() {
     assert_eq!(store.run("30s", daily, "exit 3").finish().code(), 3);
     let _other = store.hang("db");
     server.probe().command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let retry = store.run("4s", daily, "echo ran").finish();
+    let retry = store
+        .run("500ms", daily, "echo ran")
+        .finish_within(3 * LIMIT);
     assert_eq!((retry.code(), &*retry.out), (69, ""), "{retry:?}");
     store.end_jobs();
 }
