@@ -89,3 +89,37 @@ fn p521_key_is_named_as_a_cause() {
         assert!(error.contains("P-384 or Ed25519"), "{error}");
     }
 }
+
+/// The root file was saved for another server. This one accepts only TLS, so a session that works is encrypted.
+#[test]
+fn prefer_ignores_only_the_default_root_file() {
+    let (server, home) = (
+        server("self-signed"),
+        tempfile::tempdir().expect("a directory"),
+    );
+    let root = home.path().join(".postgresql/root.crt");
+    fs::create_dir(home.path().join(".postgresql")).expect("a directory");
+    fs::copy(file("ca.pem"), &root).expect("a copy");
+    let named = format!("sslmode=prefer&sslrootcert={}", in_url(root));
+    for (query, status) in [
+        ("", 1),
+        ("sslmode=prefer", 1),
+        ("sslmode=require", 69),
+        (&named, 69),
+    ] {
+        let url = format!(
+            "postgres://postgres@127.0.0.1:{}/postgres?{query}",
+            server.port()
+        );
+        let mut command = command(home.path(), &["status", "job"]);
+        command.env("QUORUMLOCK_NODES", url);
+        command.env("QUORUMLOCK_NODE_TIMEOUT", "2s");
+        let done = Running::start(command).finish();
+        assert_eq!(done.code(), status, "{query}: {done:?}");
+        assert_eq!(
+            (done.out + &done.err).contains("not trusted"),
+            status == 69,
+            "{query}"
+        );
+    }
+}
