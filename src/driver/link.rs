@@ -253,7 +253,7 @@ fn receive_from_store(
             }
             Poll::Ready(StoreEvent::Reached) => node.on_step(id, DialStep::Login, now),
             Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
-            Poll::Ready(StoreEvent::Notice(notice)) => node.on_store_notice(notice),
+            Poll::Ready(StoreEvent::Notice(notice)) => node.on_store_notice(notice, now),
             // The node has closed this connection in the present step.
             Poll::Ready(_) if node.socket() != Some(id) => {}
             Poll::Ready(StoreEvent::Replies(replies)) => node.on_batch_reply(replies, now),

@@ -53,7 +53,7 @@ pub(crate) enum Notice {
     /// The node's window has closed, after a reply that took this long (P41).
     FellBehind(Duration),
     CaughtUp,
-    /// PostgreSQL refuses the deletion of old rows.
+    /// PostgreSQL refuses the deletion of old rows, or takes too long for it.
     #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
     KeepsOldRows(Fault),
 }

@@ -71,3 +71,23 @@ async fn role_without_delete_gets_one_warning() {
     let grant = "GRANT DELETE ON public.quorumlock_lease TO \"Keeper\"";
     assert_eq!(log.warnings(&["old rows", grant]), 1, "{}", log.all());
 }
+
+/// A trigger on the statement makes every sweep exceed its time, whether or not there are old rows.
+#[tokio::test]
+async fn slow_sweeps_get_one_warning() {
+    let log = crate::capture::Log::start();
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(9); RETURN NULL; END';
+         CREATE TRIGGER slow BEFORE DELETE ON quorumlock_lease EXECUTE FUNCTION slow()",
+    );
+    let client = client(settings([server.url("postgres")]));
+    for order in 0..80 {
+        let guard = support::helpers::take(&client, &format!("order/{order}")).await;
+        guard.release().await.expect("in time");
+    }
+    client.close().await.expect("nothing is held");
+    let warning = ["old rows", "slow triggers"];
+    assert_eq!(log.warnings(&warning), 1, "{}", log.all());
+}

@@ -26,6 +26,9 @@ use crate::store::worker::spawn_socket_task;
 const FIRST_SWEEP: usize = 8;
 const LARGEST_SWEEP: usize = 256;
 
+/// After this many timeouts in a row, the sweeps count as too slow. A single one may come from a checkpoint.
+const MAX_TIMEOUTS: u32 = 3;
+
 /// When a connection sweeps, and how much.
 #[derive(Default)]
 struct Account {
@@ -45,13 +48,43 @@ impl Account {
     }
 }
 
+/// What a connection's sweeps have met so far.
+#[derive(Clone, Copy)]
+struct Health {
+    /// While the role may not delete, a sweep only asks whether it may by now, so that the server logs no errors.
+    may_delete: bool,
+    /// How many of the latest sweeps have run out of time.
+    timeouts: u32,
+}
+
+impl Health {
+    fn new(may_delete: bool) -> Self {
+        Health {
+            may_delete,
+            timeouts: 0,
+        }
+    }
+
+    /// Notes a failed sweep. Returns the fault to report, unless the failure only postpones the deletion.
+    fn on_failure(&mut self, why: Fault) -> Option<Fault> {
+        if why.kind() != FaultKind::Busy {
+            return (why.kind() == FaultKind::ServerError).then_some(why);
+        }
+        self.timeouts = self.timeouts.saturating_add(1);
+        (self.timeouts >= MAX_TIMEOUTS).then(|| {
+            why.with_detail(format!(
+                "deletions keep exceeding {LOCK_TIMEOUT:?}: look for slow triggers on the table, or a slow disk"
+            ))
+        })
+    }
+}
+
 /// The sweeps of one connection.
 pub(super) struct Sweeper {
     account: Account,
-    /// While the role may not delete, a sweep only asks whether it may by now, so that the server logs no errors.
-    may_delete: bool,
-    /// Receives the new value of `may_delete` when the latest sweep ends.
-    running: Option<oneshot::Receiver<bool>>,
+    health: Health,
+    /// Receives the new `health` when the latest sweep ends.
+    running: Option<oneshot::Receiver<Health>>,
     notifier: Notifier,
 }
 
@@ -59,7 +92,7 @@ impl Sweeper {
     pub(super) fn new(may_delete: bool, notifier: Notifier) -> Self {
         Sweeper {
             account: Account::default(),
-            may_delete,
+            health: Health::new(may_delete),
             running: None,
             notifier,
         }
@@ -79,7 +112,7 @@ impl Sweeper {
     /// Waits for the end of the latest sweep.
     pub(super) async fn finish(&mut self) {
         if let Some(running) = self.running.take() {
-            self.may_delete = running.await.unwrap_or(self.may_delete);
+            self.health = running.await.unwrap_or(self.health);
         }
     }
 }
@@ -92,7 +125,7 @@ impl Session {
         };
         // The server has answered a later batch, so this takes no time.
         self.sweeper.finish().await;
-        let statement = if self.sweeper.may_delete {
+        let statement = if self.sweeper.health.may_delete {
             self.sweep_statement(rows)
         } else {
             self.report_no_delete();
@@ -104,21 +137,20 @@ impl Session {
         };
         let (ended, running) = oneshot::channel();
         self.sweeper.running = Some(running);
-        let notifier = self.sweeper.notifier.clone();
+        let (mut health, notifier) = (self.sweeper.health, self.sweeper.notifier.clone());
         spawn_socket_task(async move {
-            let may_delete = match reply.try_collect::<Vec<_>>().await {
-                Ok(messages) => !messages.iter().any(is_false),
-                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => false,
+            match reply.try_collect::<Vec<_>>().await {
+                Ok(messages) => health = Health::new(!messages.iter().any(is_false)),
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                    health = Health::new(false);
+                }
                 Err(error) => {
-                    // A busy server or a broken connection only postpones the deletion.
-                    let why = fault(error);
-                    if why.kind() == FaultKind::ServerError {
+                    if let Some(why) = health.on_failure(fault(error)) {
                         notifier.notice(Notice::KeepsOldRows(why));
                     }
-                    true
                 }
-            };
-            let _ = ended.send(may_delete);
+            }
+            let _ = ended.send(health);
             drop(connection);
         });
     }
@@ -169,6 +201,15 @@ mod tests {
             account.take_due()
         };
         batches.into_iter().filter_map(after_batch).collect()
+    }
+
+    #[test]
+    fn only_repeated_timeouts_are_reported() {
+        use FaultKind::{Busy, ConnectionLost, ServerError};
+        let mut health = Health::new(true);
+        let failures = [Busy, ConnectionLost, ServerError, Busy, Busy, Busy];
+        let reported = failures.map(|kind| health.on_failure(kind.into()).is_some());
+        assert_eq!(reported, [false, false, true, false, true, true]);
     }
 
     #[test]
