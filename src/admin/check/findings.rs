@@ -238,9 +238,10 @@ impl Case<'_> {
                     "wait, and start any missing nodes. Afterwards, a lower max_ttl shortens such waits, but must cover \
                      every ttl and at_least"
                 }
-                false => {
+                false if restarts::can_be_checked(self.settings) => {
                     "start any missing nodes, and ask for any lock to begin the wait, or run quorumlock check --restart"
                 }
+                false => "start any missing nodes, and ask for any lock to begin the wait",
             };
             self.find(Severity::Note, node, measured, remedy);
         }

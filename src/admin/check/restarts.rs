@@ -13,6 +13,13 @@ pub(super) fn are_independent(settings: &Settings) -> bool {
     !settings.is_store() && nodes.len() > 1 && nodes.iter().all(|node| node.topology.is_none())
 }
 
+/// Whether `check --restart` has an answer for these nodes. Two independent ones cannot spare either, and a yes would
+/// invite a rolling restart.
+pub(super) fn can_be_checked(settings: &Settings) -> bool {
+    let is_pair = are_independent(settings) && settings.nodes.len() == 2;
+    !settings.is_store() && !is_pair
+}
+
 /// Returns the findings about restarts. Other findings cover a single node and replicated set-ups.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
     let Some(nodes) = independent_nodes(settings, nodes) else {
@@ -21,8 +28,8 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
     if settings.restart_guard == RestartGuard::Off {
         return vec![unguarded(&nodes)];
     }
-    // `check --restart` states the cost of a restart, but it needs three nodes.
-    let mut findings = Vec::from_iter((settings.nodes.len() < 3).then(|| cost(settings, &nodes)));
+    // `check --restart` states the cost of a restart, but it refuses two nodes.
+    let mut findings = Vec::from_iter((!can_be_checked(settings)).then(|| cost(settings, &nodes)));
     findings.extend(without_aof(settings, &nodes));
     for node in nodes {
         findings.extend(misplaced_trust(settings, node));
@@ -140,10 +147,10 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
     );
     // A fixed pause is no advice: the wait of an empty node begins only when a client sees it, and a lease may still
     // lack its key there afterwards.
-    let gate = if settings.nodes.len() > 2 {
+    let gate = if can_be_checked(settings) {
         "run `quorumlock check --restart` before each restart"
     } else {
-        "add a third node, and then run `quorumlock check --restart` before each restart"
+        "add a third node, so that locks go on while one restarts"
     };
     let (measured, remedy) = match (settings.restart_guard, nodes.iter().all(can_be_trusted)) {
         _ if nodes.iter().all(|node| node.uptime.is_none()) => (
@@ -212,19 +219,19 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn restart_advice_names_the_check_and_the_nodes_that_it_needs() {
+    fn restart_advice_fits_the_number_of_nodes() {
         let node = NodeReport {
             run_id: Some("a".into()),
             uptime: Some(Duration::ZERO),
             ..NodeReport::default()
         };
-        for (urls, start) in [
-            ("redis://a,redis://b", "add a third"),
-            ("redis://a,redis://b,redis://c", "run"),
+        for (urls, start, names_check) in [
+            ("redis://a,redis://b", "add a third", false),
+            ("redis://a,redis://b,redis://c", "run", true),
         ] {
             let remedy = cost(&Config::new([urls]).check().unwrap(), &[&node]).remedy;
             assert!(
-                remedy.starts_with(start) && remedy.contains("check --restart"),
+                remedy.starts_with(start) && remedy.contains("check --restart") == names_check,
                 "{remedy}"
             );
         }
