@@ -108,6 +108,40 @@ fn missing_entry_is_no_other_list() {
 fn default_guard_of_one_node_is_not_called_off() {
     let mut single = client("b", 0b1);
     single.restart_guard = "off".into();
-    let found = client("a", 0b11).disagreements(&views(0b11, &single, 0b1));
+    let mut strict = client("a", 0b1);
+    strict.restart_guard = "strict".into();
+    let found = strict.disagreements(&views(0b1, &single, 0b1));
     assert_eq!(found[0].theirs, "at most one ttl (one node)");
+}
+
+#[test]
+fn growth_from_one_node_is_no_difference_of_guards() {
+    let unguarded = |list| SharedSettings {
+        restart_guard: "off".into(),
+        ..client("b", list)
+    };
+    let differences = |ours: &SharedSettings, list, other: &SharedSettings| {
+        // The other client's entry is on the first node, and both clients are active.
+        let mut views = views(list, other, 0b1);
+        let mut own = stored(ours);
+        own[0].first_seen = 60 * SECOND;
+        views[0].entries.as_mut().unwrap().extend(own);
+        let found = ours.disagreements(&views);
+        Vec::from_iter(
+            found
+                .iter()
+                .map(|found| (found.setting, found.is_dangerous)),
+        )
+    };
+    let (one, two) = (unguarded(0b1), client("a", 0b11));
+    assert_eq!(differences(&two, 0b11, &one), [("nodes", false)]);
+    assert_eq!(differences(&one, 0b1, &two), [("nodes", false)]);
+    assert_eq!(
+        differences(&client("a", 0b111), 0b111, &one),
+        [("nodes", true)]
+    );
+    assert_eq!(
+        differences(&two, 0b11, &unguarded(0b11)),
+        [("restart_guard", true)]
+    );
 }
