@@ -31,8 +31,8 @@ fn restarted_majority_leads_with_the_time_left() {
     (0..3).for_each(|node| world.server(node).restart_with_data());
     assert_eq!(
         refusal(&world, ms(30_000)).to_string(),
-        "no locks for another 32 s: 3 of 5 nodes restarted; wait for any forgotten locks to expire \
-         (restart_guard); gave up on \"job\" (wait = 30s)"
+        "no locks for another 32 s: 3 of 5 nodes restarted; wait (to avoid this, use append-only files with \
+         restart_guard = \"trust-aof\", or \"off\" in development); gave up on \"job\" (wait = 30s)"
     );
 }
 
@@ -129,12 +129,43 @@ fn trust_aof_is_advised_exactly_if_it_gives_a_quorum() {
         (0..5).for_each(|node| world.server(node).restart_with_data());
         let of_witness = acquiring(&world, &witness, ms(3_000)).unwrap_err();
         for error in [of_witness, refusal(&world, ms(0))] {
-            let is_advised = error.to_string().contains("restart_guard = \"trust-aof\"");
+            let is_advised = error.to_string().contains("rely on the append-only files");
             assert_eq!(is_advised, helps, "{case:?}: {error}");
         }
         let trusting = settings(&world, TTL).restart_guard(RestartGuard::TrustAof);
         let result = acquiring(&world, &connected(&world, trusting), ms(0));
         assert_eq!(result.is_ok(), helps, "{case:?}");
+    }
+}
+
+/// The advice is absent if the user has chosen the strict guard, or if the nodes would wait with their files too.
+#[test]
+fn append_only_file_is_advised_exactly_if_it_would_help() {
+    use RestartGuard::{Auto, Strict, TrustAof};
+    for case @ (nodes, guard, emptied, advice) in [
+        (1, Auto, 0, Some("an append-only file with")),
+        (1, TrustAof, 0, Some("an append-only file with")),
+        (3, TrustAof, 0, Some("append-only files with")),
+        (1, Strict, 0, None),
+        (3, TrustAof, 2, None),
+    ] {
+        let world = world(nodes);
+        let config = settings(&world, TTL).restart_guard(guard);
+        connected(&world, config.clone());
+        run(&world, 2 * restart_delay(TTL));
+        (0..emptied).for_each(|node| world.server(node).restart_empty());
+        connected(&world, config.clone());
+        run(&world, ms(3_000));
+        (0..nodes).for_each(|node| world.server(node).restart_with_data());
+        let error = acquiring(&world, &connected(&world, config), ms(0)).unwrap_err();
+        let text = error.to_string();
+        assert_eq!(
+            text.contains("append-only"),
+            advice.is_some(),
+            "{case:?}: {text}"
+        );
+        let is_complete = |advice| text.contains(advice) && text.contains("\"off\" in development");
+        assert!(advice.is_none_or(is_complete), "{case:?}: {text}");
     }
 }
 
