@@ -62,6 +62,8 @@ pub struct Status {
     /// An eight-digit hash of the configured nodes, independent of their order. Services with different fingerprints
     /// may not exclude each other. `sort nodes.txt | sha1sum | cut -c1-8` computes it from a file with one `host:port`
     /// per line, spelled as in the configuration.
+    ///
+    /// This is not [`Config::fingerprint`](crate::Config::fingerprint), which is in `settings_fingerprint`.
     pub fingerprint: String,
     /// An eight-digit hash of all settings that clients must agree on, including the nodes and the
     /// prefix: see [`Config::fingerprint`](crate::Config::fingerprint).

@@ -24,8 +24,8 @@ impl Table {
             let Some(schema) = row.try_get("elsewhere").map_err(fault)? else {
                 return Err(errors::no_table());
             };
-            // Advice to create the table would lead to a second one, and a change of the role's `search_path` could
-            // hide the application's own tables.
+            // Do not advise creating the table, because that would make a duplicate. Do not advise changing the role's
+            // `search_path` either, because that could hide the application's own tables.
             let schema = printable(schema);
             let detail = format!(
                 "the table quorumlock_lease is in the schema {schema}: grant the role USAGE, and add \
