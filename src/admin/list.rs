@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::stream::{self, StreamExt};
-
-use super::scan::{LISTING, Limits, SAMPLE, Scan};
+use super::scan::{LISTING, Limits, Scan};
 use super::{ClientInfo, KeyState};
-use crate::api::broadcast::{Broadcaster, NodeReply, ReplyWait};
+use crate::api::broadcast::NodeReply;
 use crate::api::client::Client;
 use crate::api::verdict::{self, LockState};
-use crate::config::check_resource;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
-use crate::store::{Address, StoreKind};
+
+#[cfg(feature = "_command")]
+mod named;
 
 /// The locks whose resource begins with a prefix. Comes from [`Client::list`](crate::Client::list).
 ///
@@ -88,9 +87,6 @@ pub struct Listed {
 const BATCH: usize = 128;
 const BATCH_BYTES: usize = 64 << 10;
 
-/// How many batches of known names are read at a time. This many hold all permits of the largest semaphore.
-const NAMED_BATCHES: usize = 8;
-
 /// The listing of locks, for operators.
 impl Client {
     /// Lists the locks whose resource begins with `prefix`, each with the state that a quorum reports. An empty prefix
@@ -131,62 +127,6 @@ impl Client {
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Listing {
         let listing = self.list_within(prefix.as_ref(), LISTING).await;
         self.name_holders(listing).await
-    }
-
-    /// For the command, which looks for a semaphore's permits. Returns those of the locks `names` that are not free.
-    /// All begin with `prefix`, and invalid ones are left out.
-    #[doc(hidden)]
-    pub async fn list_named(&self, prefix: &[u8], mut names: Vec<Vec<u8>>) -> Vec<Listed> {
-        names.retain(|name| check_resource(name).is_ok());
-        // These two stores need a request for each lock that is read, but only one for a search. A search on Redis
-        // visits every application's keys, and one on PostgreSQL every row.
-        let store = self.core().settings().store().map(Address::kind);
-        if let Some(StoreKind::Etcd | StoreKind::Zookeeper) = store {
-            let mut listing = self.list_within(prefix, SAMPLE).await;
-            if listing.complete {
-                listing.locks.retain(|lock| names.contains(&lock.resource));
-                return listing.locks;
-            }
-        }
-        let reads = Vec::from_iter(batches(&names).map(|batch| self.read_named(batch)));
-        stream::iter(reads).buffered(NAMED_BATCHES).concat().await
-    }
-
-    /// Returns those locks of one batch that are not free.
-    async fn read_named(&self, names: &[Vec<u8>]) -> Vec<Listed> {
-        let settings = self.core().settings();
-        let keys = Vec::from_iter(
-            names
-                .iter()
-                .map(|name| key::lock_key(&settings.prefix, name)),
-        );
-        if !settings.is_store() && self.are_absent(keys.clone()).await {
-            return Vec::new();
-        }
-        let replies = self.read_promptly(AdminOp::Read(keys)).await.into_iter();
-        let states = replies.map(|reply| {
-            let failed = |fault| vec![KeyState::Failed(fault); names.len()];
-            key_states(reply, names.len()).unwrap_or_else(failed)
-        });
-        let states =
-            discount_restarted(states.collect(), &self.broadcaster().restart_faults().await);
-        judge(names.to_vec(), states)
-    }
-
-    /// Whether a quorum of nodes has none of these keys. A restarted node may have lost one, and does not count.
-    async fn are_absent(&self, keys: Vec<Vec<u8>>) -> bool {
-        let Ok(nodes) = Broadcaster::start(self.core()) else {
-            return false;
-        };
-        let mut replies = nodes.gather(&AdminOp::CountLocks(keys), ReplyWait::AfterQuorum);
-        let mut empty_nodes = 0;
-        while empty_nodes < nodes.quorum().needed()
-            && let Some((node, reply)) = replies.next().await
-        {
-            let is_empty = reply == Ok(AdminReply::Count(0));
-            empty_nodes += usize::from(is_empty && nodes.restart_faults().await[node].is_none());
-        }
-        empty_nodes >= nodes.quorum().needed()
     }
 
     pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {

@@ -20,7 +20,7 @@ use crate::api::broadcast::{Broadcaster, ReplyWait, key_state};
 use crate::api::client::Client;
 use crate::api::jobs::last_run;
 use crate::api::refusal::refused;
-use crate::api::verdict::{self, read_until_settled};
+use crate::api::verdict;
 use crate::config::check_resource;
 use crate::error::ConfigError;
 use crate::proto::record::done_key;
@@ -28,6 +28,8 @@ use crate::proto::reports::is_default_label;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 
 mod check;
+#[cfg(feature = "_command")]
+mod command;
 mod force;
 mod holders;
 #[cfg(feature = "serde")]
@@ -120,25 +122,6 @@ impl Client {
             waiting,
             ..self.status_from(resource, keys).await
         })
-    }
-
-    /// For the command, which names the holder after a refusal. Like [`Client::status`], but it may return as soon as a
-    /// majority agrees, without `last_run`, `waiting` and the other nodes' keys.
-    #[doc(hidden)]
-    pub async fn holder_status(&self, resource: &[u8]) -> Result<Status, ConfigError> {
-        check_resource(resource).map_err(refused)?;
-        let Ok(nodes) = Broadcaster::start(self.core()) else {
-            return self.status(resource).await;
-        };
-        let key = key::lock_key(&self.core().settings().prefix, resource);
-        let replies = read_until_settled(&nodes, key).await;
-        let was_settled = verdict::is_settled(&replies);
-        let keys = self.discount_restarted(replies).await;
-        if was_settled && !verdict::is_settled(&keys) {
-            // The majority included a node that may have lost the key.
-            return self.status(resource).await;
-        }
-        Ok(self.status_from(resource, keys).await)
     }
 
     /// The status that follows from a lock's keys, and from the clients' reports on the nodes that have answered.

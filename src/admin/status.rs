@@ -103,5 +103,5 @@ pub(super) fn faults(nodes: &[NodeKey]) -> impl Iterator<Item = (&str, &Fault)> 
 
 /// Describes each of the [`faults`] once.
 pub(super) fn causes(nodes: &[NodeKey]) -> String {
-    Fault::describe_all(faults(nodes)).join("; ")
+    Fault::describe_alike(faults(nodes)).join("; ")
 }

@@ -11,15 +11,6 @@ use crate::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
 use crate::proto::reports::Identity;
 
-impl Status {
-    /// Quotes and escapes a resource's name as the library's messages do, but never shortens it.
-    #[doc(hidden)] // For the command.
-    #[must_use]
-    pub fn quote_name(resource: &[u8]) -> String {
-        Printable(resource).whole()
-    }
-}
-
 /// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left; holder "billing (web-3, process 4711)" for 12m 3s; label "weekly"`
 ///
 /// The holder, the readers and the label appear if they are known. They are quoted and escaped like the lock's name.

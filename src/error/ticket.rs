@@ -52,6 +52,6 @@ fn failing(nodes: &[NodeStatus]) -> String {
     let faults = nodes
         .iter()
         .filter_map(|node| Some((node.name(), node.state.why()?)));
-    let causes = Fault::describe_all(faults);
+    let causes = Fault::describe_alike(faults);
     causes.iter().flat_map(|cause| ["; ", cause]).collect()
 }

@@ -28,6 +28,7 @@ pub(crate) enum LoginEnd {
     /// The first `@` before the first `/`, as in libpq. A password may contain `?`.
     Libpq,
     /// The last `@` before the first `/`. This reveals a password with an unencoded `@` and `?`.
+    #[cfg_attr(not(feature = "_command"), allow(dead_code))]
     LastBeforePath,
     /// The last `@` before the first `?`. This reveals a password with an unencoded `/`.
     LastBeforeQuery,
@@ -81,6 +82,7 @@ impl<'a> UrlParts<'a> {
     }
 
     /// Splits the text after each `://` in `list`, up to the next one. The schemes are left empty.
+    #[cfg(feature = "_command")]
     pub(crate) fn all(list: &'a str, login_end: LoginEnd) -> impl Iterator<Item = Self> {
         let rests = list.split("://").skip(1);
         rests.map(move |rest| UrlParts::after_scheme("", rest, login_end))

@@ -2,7 +2,9 @@
 
 use std::mem::discriminant;
 
-use super::{Cause, Fault, FaultKind, NoVote, NodeStatus, Reason, Source};
+#[cfg(feature = "_command")]
+use super::NodeStatus;
+use super::{Cause, Fault, FaultKind, NoVote, Reason, Source};
 
 /// Groups nodes by their faults, in the order of each fault's first appearance. No group is empty.
 pub(crate) fn group_alike<'a, T>(
@@ -61,8 +63,9 @@ impl Fault {
     }
 
     /// Describes each distinct fault of these nodes once, as in "a: connection refused; likewise b, c".
-    #[doc(hidden)]
-    pub fn describe_all<'a>(faults: impl IntoIterator<Item = (&'a str, &'a Fault)>) -> Vec<String> {
+    pub(crate) fn describe_alike<'a>(
+        faults: impl IntoIterator<Item = (&'a str, &'a Fault)>,
+    ) -> Vec<String> {
         let describe = |group: Vec<(&str, &Fault)>| {
             let (first, fault) = group[0];
             let others: Vec<_> = group[1..]
@@ -73,8 +76,16 @@ impl Fault {
         };
         group_alike(faults).into_iter().map(describe).collect()
     }
+
+    /// For the command: describes each distinct fault of these nodes once.
+    #[cfg(feature = "_command")]
+    #[doc(hidden)]
+    pub fn describe_all<'a>(faults: impl IntoIterator<Item = (&'a str, &'a Fault)>) -> Vec<String> {
+        Fault::describe_alike(faults)
+    }
 }
 
+#[cfg(feature = "_command")]
 impl NodeStatus {
     /// Like [`Fault::describe_all`], for the states of nodes that cannot grant locks.
     #[doc(hidden)]

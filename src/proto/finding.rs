@@ -44,7 +44,8 @@ impl Finding {
     }
 
     /// The node and the cause in a few words that do not change while the cause lasts, if `measured` is longer.
-    #[doc(hidden)] // For the command.
+    #[cfg(feature = "_command")]
+    #[doc(hidden)]
     #[must_use]
     pub fn headline(&self) -> Option<&str> {
         self.headline.as_deref()

@@ -83,13 +83,11 @@ impl Client {
     /// # }
     /// ```
     pub async fn check_with_grace(&self, grace: Duration) -> Report {
-        self.check_with_grace_rule(|_| grace).await
+        self.check_by_rule(|_| grace).await
     }
 
     /// Like [`Client::check_with_grace`], but `rule` computes the grace from a lock's [notice](crate::Lock::notice).
-    /// The command needs this, because its grace grows with a TTL that the report proposes.
-    #[doc(hidden)]
-    pub async fn check_with_grace_rule(&self, rule: impl Fn(Duration) -> Duration) -> Report {
+    pub(super) async fn check_by_rule(&self, rule: impl Fn(Duration) -> Duration) -> Report {
         let nodes = &self.broadcaster();
         let grace = rule(
             self.lock("check")

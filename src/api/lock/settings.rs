@@ -61,6 +61,7 @@ impl Lock {
 
     /// For the command, which stops its job `grace` before the lease ends. The lease is extended more often, unless
     /// `extend_every` is set, and its last attempt to reconnect comes before the grace.
+    #[cfg(feature = "_command")]
     #[doc(hidden)]
     pub fn with_grace(mut self, grace: Duration) -> Self {
         self.overrides.grace_millis = u32::try_from(grace.as_millis()).unwrap_or(u32::MAX);

@@ -192,7 +192,7 @@ impl fmt::Display for DriftReport {
         writeln!(f)?;
         let nodes = self.nodes.iter();
         let faults = nodes.filter_map(|node| Some((&*node.name, node.fault.as_ref()?)));
-        for line in Fault::describe_all(faults) {
+        for line in Fault::describe_alike(faults) {
             writeln!(f, "{line}")?;
         }
         self.write_advice(f)
