@@ -27,7 +27,7 @@ use thin_vec::ThinVec;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::call::{Call, Deadline, alarm, send_all, unfinished};
-use super::long::learn_session_limit;
+use super::long::met_session_limit;
 use crate::api::guard::Guard;
 use crate::api::overrides::Overrides;
 use crate::engine::{AcquireKind, Claim, Demand, Handle};
@@ -146,10 +146,11 @@ impl Request {
         let (AcquireError::Rejected(attempt), part) = (error, &self.pool.parts[index]) else {
             return false;
         };
-        learn_session_limit(std::slice::from_ref(part), attempt).is_some_and(|limit| {
-            let terms = part.terms(&part.overrides_or(&self.overrides));
-            terms.is_ok_and(|terms| terms.timing.ttl() <= limit)
-        })
+        met_session_limit(attempt)
+            && part.session_limit().is_some_and(|limit| {
+                let terms = part.terms(&part.overrides_or(&self.overrides));
+                terms.is_ok_and(|terms| terms.timing.ttl() <= limit)
+            })
     }
 }
 

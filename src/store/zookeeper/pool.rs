@@ -39,7 +39,7 @@ pub(super) struct Pool {
     /// The time limit for opening an extra session. A batch waits for that session, so without a limit, a hanging
     /// attempt would make the first session's connection time out.
     pub(super) connect_timeout: Duration,
-    /// Publishes `State::max_timeout` to the client's guards.
+    /// The server's `maxSessionTimeout`, which the client's locks and guards read too.
     session_limit: SessionLimit,
     state: Mutex<State>,
     /// Held while a session is being opened, so that the requests of a batch share one new session.
@@ -50,10 +50,11 @@ pub(super) struct Pool {
 struct State {
     /// The sessions in addition to the first, oldest first.
     extra: Vec<Arc<Session>>,
-    /// The server's `minSessionTimeout` and `maxSessionTimeout`. Each becomes known when the server clamps a requested
-    /// timeout to it.
+    /// The server's `minSessionTimeout`. It becomes known when the server clamps a requested timeout to it.
     min_timeout: Option<Duration>,
-    max_timeout: Option<Duration>,
+    /// Whether this connection has seen the session limit. One from an earlier connection refuses no lock, because the
+    /// servers may have been restarted with a higher limit.
+    is_limit_confirmed: bool,
     /// Whether a waiter has asked for `maxSessionTimeout`. That is done once for each connection, even if it fails.
     was_max_probed: bool,
     /// When the latest attempt to open a session failed, the pause after it, and why it failed.
@@ -92,7 +93,7 @@ impl Pool {
         if session.timeout > requested.saturating_add(Duration::from_millis(1)) {
             state.min_timeout = Some(session.timeout);
         } else if session.timeout < requested {
-            state.max_timeout = Some(session.timeout);
+            state.is_limit_confirmed = true;
             self.session_limit.set(session.timeout);
         }
         if let Some(min_timeout) = state.min_timeout {
@@ -125,7 +126,7 @@ impl Pool {
         if ttl > USUAL_MAX_TIMEOUT && self.all().iter().all(|session| session.timeout < ttl) {
             let _opening = self.opening.lock().await;
             let was_probed = std::mem::replace(&mut locked(&self.state).was_max_probed, true);
-            if !was_probed && locked(&self.state).max_timeout.is_none() {
+            if !was_probed && !locked(&self.state).is_limit_confirmed {
                 self.probe(Duration::MAX).await;
             }
         }
@@ -224,7 +225,10 @@ impl Pool {
         match opened.unwrap_or_else(|_| Err(late())) {
             Ok(session) => {
                 self.learn_limits(timeout, &session);
-                self.check_ttl(ttl).map(|()| session)
+                if session.timeout < ttl {
+                    return Err(too_long_for(session.timeout));
+                }
+                Ok(session)
             }
             Err(fault) => {
                 let last = &mut locked(&self.state).last_failure;
@@ -241,15 +245,8 @@ impl Pool {
 
     /// Fails if the server's `maxSessionTimeout` is known to be less than `ttl`.
     pub(super) fn check_ttl(&self, ttl: Duration) -> Result<(), Fault> {
-        match locked(&self.state).max_timeout {
-            Some(longest) if longest < ttl => {
-                let detail = format!(
-                    "a lock lasts {longest:?} at most: lower the ttl, or raise maxSessionTimeout"
-                );
-                let millis = longest.as_millis() as u64;
-                Err(Fault::new(FaultKind::NotSetUp, detail)
-                    .caused_by(Cause::SessionLimit { millis }))
-            }
+        match self.session_limit.below(ttl) {
+            Some(limit) if locked(&self.state).is_limit_confirmed => Err(too_long_for(limit)),
             _ => Ok(()),
         }
     }
@@ -279,4 +276,11 @@ impl Pool {
         let extra = &mut locked(&self.state).extra;
         extra.retain(|session| session.take_activity() || is_used(session.id));
     }
+}
+
+/// The refusal of a TTL above the server's `maxSessionTimeout`.
+fn too_long_for(limit: Duration) -> Fault {
+    let detail =
+        format!("a lock lasts {limit:?} at most: lower the ttl, or raise maxSessionTimeout");
+    Fault::new(FaultKind::NotSetUp, detail).caused_by(Cause::SessionLimit)
 }

@@ -1,8 +1,9 @@
 //! A TTL above `maxSessionTimeout`, while the client has yet to learn that limit and other clients hold locks.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
-use quorumlock::{Client, WaitLimit};
+use quorumlock::{AcquireError, Client, Lock, WaitLimit};
 use support::helpers::*;
 use support::*;
 use tokio::time::sleep;
@@ -99,6 +100,31 @@ fn wait_does_not_begin_again() {
         assert_eq!(attempt.limit(), Some(WaitLimit::Time(WAIT)), "{error}");
         assert!(error.is_contended() && attempt.waited() >= WAIT, "{error}");
     });
+}
+
+/// Each client learns the limit from a refusal of its own.
+#[test]
+fn set_of_two_clients_gets_shorter_leases() {
+    let ensemble = Ensemble::any();
+    let [one, other] = [(); 2].map(|()| new_client(&ensemble, 10 * TTL));
+    block_on(async {
+        let set = Lock::all([one.lock("a"), other.lock("b")]).ttl(LONG);
+        let guard = set.wait(PLENTY).await.expect("both are free");
+        assert!(guard.remaining() < Duration::from_mins(1));
+    });
+}
+
+/// The refusal advises to raise the limit, and that must help a client which keeps running.
+#[test]
+fn raised_limit_ends_the_refusals() {
+    let server = Zookeeper::start_with(1, "maxSessionTimeout=6000");
+    let client = open(patient(urls(&server.hosts()), 3 * TTL).wait(PLENTY));
+    let lock = client.lock("job").ttl(20 * TTL).auto_extend(false);
+    assert_matches!(block_on(lock.acquire()), Err(AcquireError::Rejected(_)));
+    server.restart_with(0, "maxSessionTimeout=60000");
+    server.await_leader();
+    let guard = block_on(lock.acquire()).expect("the limit is high enough");
+    assert!(guard.remaining() > Duration::from_secs(6));
 }
 
 /// The limit is high enough here, so a grant would open a second session and keep it.
