@@ -4,25 +4,23 @@
 //! above `maxSessionTimeout`, a *relay* moves the lock to a new such session again and again, until the rest fits into
 //! one. The lock thus outlives a broken connection, and outlives its client by at least half of the limit.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 use tracing::warn;
 
+use super::group::Group;
 use crate::api::background;
-use crate::api::broadcast::Broadcaster;
 use crate::config::whole_millis;
 use crate::error::Printable;
-use crate::proto::{AdminOp, AdminReply, Expiry, OwnerToken};
+use crate::proto::{AdminReply, Expiry};
 
 /// The longest pause before a move that has failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The locks of one guard on one ensemble. A relay does not keep their client alive.
 pub(super) struct Relay {
-    pub(super) nodes: Broadcaster,
-    pub(super) locks: Arc<[(Arc<[u8]>, OwnerToken)]>,
+    pub(super) group: Group,
     pub(super) resource: Vec<u8>,
     pub(super) label: String,
     /// The servers' `maxSessionTimeout`.
@@ -40,19 +38,15 @@ impl Relay {
     }
 
     async fn run(self, left: Duration, first_move: oneshot::Sender<bool>) {
+        let nodes = &self.group.nodes;
         let mut first_move = Some(first_move);
-        let mut kept_until = self.nodes.now();
+        let mut kept_until = nodes.now();
         let until = kept_until.after(left);
-        while kept_until < until && self.nodes.now() < until {
-            let sent = self.nodes.now();
+        while kept_until < until && nodes.now() < until {
+            let sent = nodes.now();
             let lasts = whole_millis(until.since(sent)).min(self.limit);
-            let op = AdminOp::Label {
-                locks: Arc::clone(&self.locks),
-                text: self.label.clone(),
-                lasts,
-                expiry: Expiry::Set,
-            };
-            let reply = self.nodes.send(0, op).await;
+            let op = self.group.label_op(&self.label, lasts, Expiry::Set);
+            let reply = nodes.send(0, op).await;
             if let Some(report) = first_move.take() {
                 let _ = report.send(matches!(reply, Ok(AdminReply::Done(true))));
             }
@@ -68,7 +62,7 @@ impl Relay {
                 }
                 Err(_) => RETRY_PAUSE.min(self.limit / 8),
             };
-            if !pause.is_zero() && self.nodes.sleep(pause).await.is_err() {
+            if !pause.is_zero() && nodes.sleep(pause).await.is_err() {
                 break;
             }
         }
