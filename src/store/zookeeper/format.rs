@@ -1,4 +1,4 @@
-//! How locks and registers are stored in nodes. Clients of version 0.1.0 use the same nodes.
+//! How locks and registers are stored in nodes.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Register {
 pub(super) struct Entry {
     /// See [`Entry::lock_id`].
     pub(super) lock: u64,
-    /// It stays the same across reconnects. Version 0.1.2 writes the id of its session here.
+    /// It stays the same across reconnects.
     pub(super) client: ClientId,
     pub(super) turn: Duration,
     pub(super) sequence: i64,
@@ -109,8 +109,8 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// Reads `<owner> ttl=<ms>[,ticket=<token>] 0 <label>`, or version 0.1.0's
-    /// `<owner> <password> <ms> <label>`.
+    /// Reads `<owner> ttl=<ms>[,ticket=<token>] 0 <label>`, or the other stored form,
+    /// `<owner> <password> <ms> <label>`, whose password is ignored.
     pub(super) fn read(node: &Node) -> Self {
         let text = String::from_utf8_lossy(&node.data);
         let mut fields = text.splitn(4, ' ');
@@ -126,12 +126,7 @@ impl Holder {
         }
     }
 
-    /// The node's data.
-    ///
-    /// Version 0.1.0 gives each lock its own session, and stores that session's password in the node. When it attaches
-    /// a ticket, it resumes the session and later closes it. Here locks share a session, so closing it would end other
-    /// locks too. Therefore the data has no password, and gives the timeout as 0, which makes a 0.1.0 client move the
-    /// lock to a new session instead.
+    /// The node's data, in the first form that [`Holder::read`] describes. Its third field is always 0.
     pub(super) fn encode(&self) -> String {
         let owner = self.owner.map(|owner| owner.text().to_string());
         let (owner, millis) = (owner.unwrap_or_default(), self.ttl.as_millis());
