@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
-use metrics::{
-    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
-    SharedString, Unit,
-};
-
 use quorumlock::testing::Clock;
+
+use crate::facade::{
+    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
+    SharedString, Unit, set_global_recorder,
+};
 
 /// The values of one series, in order. The value of a counter or gauge is their sum.
 #[derive(Default)]
@@ -157,8 +157,7 @@ impl Meters {
     /// Takes the mutex and clears all series. Call this before the test creates its first client.
     pub fn start() -> Meters {
         let turn = lock(&TEST_LOCK);
-        INSTALL
-            .call_once(|| metrics::set_global_recorder(TestRecorder).expect("no other recorder"));
+        INSTALL.call_once(|| set_global_recorder(TestRecorder).expect("no other recorder"));
         CURRENT_TEST.fetch_add(1, Ordering::SeqCst);
         lock(&ALL).clear();
         Meters(turn)

@@ -45,7 +45,7 @@ fn each_outcome_of_an_acquisition_is_counted_once() {
     assert!(matches!(outage, AcquireError::Unavailable(_)), "{outage}");
     (0..3).for_each(|node| cluster.node(node).heal());
     // The nodes may have refused a rollback too. Until its key has expired, `close` would wait on the stopped clock.
-    clock.advance(2 * crate::TTL);
+    clock.advance(2 * super::TTL);
 
     let guard = block_on(lock.acquire()).unwrap();
     let mut waiting = Box::pin(lock.acquire());
