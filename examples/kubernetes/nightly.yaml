@@ -64,7 +64,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: valkey
-          image: docker.io/valkey/valkey:8.1-alpine
+          image: docker.io/valkey/valkey:9.1-alpine
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

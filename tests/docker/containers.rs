@@ -32,7 +32,7 @@ impl Network {
             let mut run = network.run(node);
             run.args([
                 "--detach",
-                "docker.io/valkey/valkey:8.1-alpine",
+                "docker.io/valkey/valkey:9.1-alpine",
                 "valkey-server",
             ]);
             run.args([
