@@ -41,7 +41,7 @@ text_checks() {
     step_with rustfmt "format of the separate crates" find "${SEPARATE[@]}" -name target -prune -o -name '*.rs' \
         -exec rustfmt --check --edition 2024 {} +
     # The versions are pinned, because a newer linter or an older Python would judge the same files differently.
-    if find_python_package ruff==0.14.0 && find_python_package mypy==1.18.2; then
+    if find_python_package ruff==0.17.9 && find_python_package mypy==2.5.0; then
         step "Python lints" lint_python ruff check --no-cache --target-version py311
         step "Python types" lint_python mypy --strict --python-version 3.11 --ignore-missing-imports --cache-dir=target/mypy
     else
