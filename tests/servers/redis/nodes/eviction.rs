@@ -106,6 +106,19 @@ fn replaced_marker_costs_running_clients_nothing() {
     block_on(guard.release()).unwrap();
 }
 
+/// The cache may have restarted from a snapshot without the marker, and have opened late. Its holder then needs the second
+/// to restore its key. The long TTL keeps the server younger than one lease, however long the turnover takes.
+#[test]
+fn first_lock_on_a_young_full_cache_waits_for_a_second() {
+    let cache = Server::builder().cache().untouched().start();
+    turn_over([&cache], MARKER, &[]);
+    sleep(2_000 * MS);
+    let client = open(defaults(vec![cache.url()]).ttl(60_000 * MS));
+    let began = Instant::now();
+    try_once(&client).unwrap();
+    assert!(began.elapsed() >= 900 * MS, "{:?}", began.elapsed());
+}
+
 /// Three old caches, of which two have evicted their markers. The third shows a new process that the set is not new.
 fn majority_without_markers() -> Cluster {
     let caches = caches(3);
