@@ -198,6 +198,26 @@ fn caller_waits_for_a_holder_that_has_restored_its_key() {
     assert!(!finish(&world, &call, ms(600)).unwrap().is_locked);
 }
 
+/// The wait for the holder outlasts `max_hold`, or most of it.
+#[test]
+fn wait_for_a_holder_does_not_use_up_max_hold() {
+    for wait in [ms(1_500), ms(5_000)] {
+        let world = world(3);
+        let [holder, waiters @ ..] = hosts(&world);
+        let guard = acquire(&world, &holder);
+        restart_all(&world);
+        run(&world, TTL / 2);
+        let calls = waiters
+            .each_ref()
+            .map(|who| start(&world, who, &who.1.lock(JOB).max_hold(ms(2_000)), ms(1_500)));
+        run(&world, wait);
+        drop(guard);
+        let mut runs = calls.map(|call| done(&world, &call));
+        runs.sort_by_key(|run| run.began);
+        assert_in_order(&runs);
+    }
+}
+
 /// If the caller took the lock's own key, the holder would find it taken.
 #[test]
 fn stand_in_leaves_the_key_to_a_late_holder() {
@@ -354,6 +374,7 @@ fn scenarios_hold_with_random_latencies() {
         one_host_repeats_the_work_of_a_hidden_holder,
         long_work_keeps_the_stand_in_when_a_node_fails,
         caller_waits_for_a_holder_that_has_restored_its_key,
+        wait_for_a_holder_does_not_use_up_max_hold,
         stand_in_leaves_the_key_to_a_late_holder,
         stand_in_is_not_listed,
         waiting_caller_goes_on_when_the_nodes_fail,
