@@ -4,7 +4,7 @@ use super::*;
 use crate::proto::Owner;
 
 /// The replies of a node that queues the client behind `owner`, whose key expires after `left`.
-fn behind(owner: Owner, left: Duration) -> impl Fn(usize, &Op) -> Reply {
+pub(super) fn behind(owner: Owner, left: Duration) -> impl Fn(usize, &Op) -> Reply {
     let (contender, left) = (Some(owner), Some(left));
     move |node, op| match op {
         _ if rank(op).is_some() => Reply::Queued {
@@ -18,15 +18,15 @@ fn behind(owner: Owner, left: Duration) -> impl Fn(usize, &Op) -> Reply {
     }
 }
 
-fn held(node: usize, op: &Op) -> Reply {
+pub(super) fn held(node: usize, op: &Op) -> Reply {
     behind(Owner::Holder(9), ms(60_000))(node, op)
 }
 
-fn reserved(node: usize, op: &Op) -> Reply {
+pub(super) fn reserved(node: usize, op: &Op) -> Reply {
     behind(Owner::Reservation, ms(100))(node, op)
 }
 
-fn free(node: usize, op: &Op) -> Reply {
+pub(super) fn free(node: usize, op: &Op) -> Reply {
     match op {
         Op::Queue {
             op: QueueOp::Grant { proposal, .. },
@@ -37,7 +37,7 @@ fn free(node: usize, op: &Op) -> Reply {
 }
 
 /// The lock is free, but the client ahead has stopped, so only a round that bypasses the queue gets it.
-fn behind_a_stopped_client(node: usize, op: &Op) -> Reply {
+pub(super) fn behind_a_stopped_client(node: usize, op: &Op) -> Reply {
     match op {
         Op::Grant { yields: false, .. } => took(node, op),
         _ => reserved(node, op),
@@ -55,12 +55,12 @@ fn rank(op: &Op) -> Option<u64> {
     }
 }
 
-fn first_rank(requests: &[(usize, Request)]) -> Option<u64> {
+pub(super) fn first_rank(requests: &[(usize, Request)]) -> Option<u64> {
     requests.iter().find_map(|(_, request)| rank(&request.op))
 }
 
 /// The nodes whose queue the client leaves.
-fn left_queues(requests: &[(usize, Request)]) -> Vec<usize> {
+pub(super) fn left_queues(requests: &[(usize, Request)]) -> Vec<usize> {
     let leaves = |op: &Op| {
         matches!(
             op,
@@ -77,12 +77,12 @@ fn left_queues(requests: &[(usize, Request)]) -> Vec<usize> {
         .collect()
 }
 
-fn with_queue() -> Scene {
+pub(super) fn with_queue() -> Scene {
     Scene::connected_with(|config| config.queue_prefix = Some(Arc::default()))
 }
 
 /// A client whose only caller has waited for 100 ms, and is first in the queue.
-fn queued(wait: Wait) -> (Scene, WaiterId, Outcome) {
+pub(super) fn queued(wait: Wait) -> (Scene, WaiterId, Outcome) {
     let mut scene = with_queue();
     let (caller, outcome) = scene.acquire_on(terms(), wait);
     assert!(first_rank(&scene.run(ms(100), held)).is_some());
@@ -90,7 +90,7 @@ fn queued(wait: Wait) -> (Scene, WaiterId, Outcome) {
 }
 
 /// Announces the client's turn on all nodes, while `listeners` clients wait outside the queue. Returns its reaction.
-fn announce_turn(scene: &mut Scene, listeners: u32) -> Vec<(usize, Request)> {
+pub(super) fn announce_turn(scene: &mut Scene, listeners: u32) -> Vec<(usize, Request)> {
     for node in 0..3 {
         let (key, message) = (b"{job}".to_vec(), QueueMessage::Turn { listeners });
         scene.event(node, Event::Queue { key, message });
@@ -98,7 +98,7 @@ fn announce_turn(scene: &mut Scene, listeners: u32) -> Vec<(usize, Request)> {
     scene.requests()
 }
 
-fn cancel(scene: &mut Scene, caller: WaiterId) {
+pub(super) fn cancel(scene: &mut Scene, caller: WaiterId) {
     scene.handle.send(Command::Cancel(caller));
     scene.step();
     scene.serve(held);
@@ -202,7 +202,7 @@ fn client_stops_queueing_when_contention_ends() {
 }
 
 /// A queued client whose round is in flight 10 ms before the end of its wait.
-fn near_the_deadline() -> (Scene, Outcome, Vec<(usize, Request)>) {
+pub(super) fn near_the_deadline() -> (Scene, Outcome, Vec<(usize, Request)>) {
     let (mut scene, _, outcome) = queued(Wait::For(ms(1500)));
     scene.after(ms(1390));
     let round = announce_turn(&mut scene, 0);
