@@ -41,7 +41,6 @@ impl LockContext<'_> {
         }
         // The last attempt decides the call, as the end of `wait` does.
         waiter.become_single_try(&self.common.config, now);
-        self.common.timers.set(waiter.answer_by, Due::Waiter(id));
         self.apply_limits(id, now);
     }
 

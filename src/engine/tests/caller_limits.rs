@@ -14,6 +14,29 @@ fn try_behind_a_waiter_gets_the_rounds_refusal() {
     assert!(outcome.try_recv().unwrap().err().unwrap().is_contended());
 }
 
+/// The caller's last chance is another caller's round, whose grant has the wrong terms. Its own round never starts.
+#[test]
+fn limits_hold_if_the_awaited_grant_does_not_suit() {
+    for (terms, wait, answer_by) in [
+        (with_attempts(1), Wait::Forever, ms(2000)),
+        (terms(), Wait::For(ms(10)), ms(2000)),
+    ] {
+        let mut scene = Scene::new();
+        let (first, _outcome) = scene.acquire_on(manual_terms(), Wait::Forever);
+        let round = scene.requests();
+        let (_, mut outcome) = scene.acquire_on(terms, wait);
+        scene.handle.send(Command::Cancel(first));
+        scene.after(ms(10));
+        scene.hold_rounds_back();
+        scene.answer(&round, took);
+        scene.after(answer_by - ms(11));
+        assert!(outcome.try_recv().is_err(), "{wait:?}");
+        scene.after(ms(1));
+        let answer = outcome.try_recv().map(Result::err);
+        assert_matches!(answer, Ok(Some(AcquireError::Unavailable(_))), "{wait:?}");
+    }
+}
+
 /// The process is paused during the caller's round. The next round is a ticket's, and cannot start.
 #[test]
 fn caller_paused_past_its_limit_does_not_wait_for_a_ticket() {
