@@ -14,6 +14,16 @@ fn try_behind_a_waiter_gets_the_rounds_refusal() {
     assert!(outcome.try_recv().unwrap().err().unwrap().is_contended());
 }
 
+#[test]
+fn error_counts_the_round_that_outlasted_the_wait() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(5)));
+    scene.after(ms(10));
+    scene.serve(held_for(ms(700)));
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert_eq!(error.attempt().unwrap().rounds(), 1, "{error}");
+}
+
 /// The caller's last chance is another caller's round, whose grant has the wrong terms. Its own round never starts.
 #[test]
 fn limits_hold_if_the_awaited_grant_does_not_suit() {
