@@ -101,7 +101,6 @@ impl LockContext<'_> {
 
     /// Sends a refused reader back to the main entry, unless it has left.
     pub(super) fn on_reader_refused(&mut self, refusal: Refusal) {
-        self.entry.overdue.clear();
         if let Some(reader) = self.pop_first() {
             self.follow_with(FollowUp::Requeue(reader, refusal));
         }
