@@ -3,6 +3,8 @@
 use super::*;
 use crate::proto::Owner;
 
+mod places;
+
 /// The replies of a node that queues the client behind `owner`, whose key expires after `left`.
 pub(super) fn behind(owner: Owner, left: Duration) -> impl Fn(usize, &Op) -> Reply {
     let (contender, left) = (Some(owner), Some(left));
