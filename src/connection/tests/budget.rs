@@ -5,7 +5,7 @@ use super::*;
 const STEP: Duration = Duration::from_millis(10);
 
 /// Lets `server` handle each attempt for two minutes, and returns the seconds between the attempts.
-fn pauses(bench: &mut Bench, server: impl Fn(&mut Bench)) -> Vec<f64> {
+pub(super) fn pauses(bench: &mut Bench, server: impl Fn(&mut Bench)) -> Vec<f64> {
     let mut starts = Vec::new();
     for _ in 0..12_000 {
         if bench.transport().contains(&Transport::Connect) {
@@ -23,7 +23,7 @@ fn pauses(bench: &mut Bench, server: impl Fn(&mut Bench)) -> Vec<f64> {
 }
 
 /// Accepts the attempt, with TLS.
-fn accept(bench: &mut Bench) {
+pub(super) fn accept(bench: &mut Bench) {
     bench.node.on_step(bench.socket, DialStep::Tls, bench.now);
     accept_plain(bench);
 }
@@ -42,7 +42,7 @@ fn reject(kind: FaultKind) -> impl Fn(&mut Bench) {
 }
 
 #[track_caller]
-fn assert_within(pauses: &[f64], least: f64, most: f64) {
+pub(super) fn assert_within(pauses: &[f64], least: f64, most: f64) {
     let fits = |pause| (least..=most + STEP.as_secs_f64()).contains(pause);
     assert!(!pauses.is_empty() && pauses.iter().all(fits), "{pauses:?}");
 }
