@@ -90,4 +90,18 @@ mod tests {
         (0..2).for_each(|_| skipped.on_left(0));
         assert_eq!(skipped.pop(0), None);
     }
+
+    /// A long hold keeps the queue from being emptied, while short ones come and go behind it.
+    #[test]
+    fn ended_leases_do_not_pile_up_behind_a_waiting_one() {
+        let (mut skipped, now) = (SkippedLeases::new(1), Instant::default());
+        skipped.push(0, 0, now);
+        for grant in 1..10_000 {
+            skipped.push(0, grant, now);
+            skipped.on_left(0);
+            skipped.prune(|grant| grant == 0);
+        }
+        assert_eq!(skipped.pop(0), Some((0, now)));
+        assert!(std::iter::from_fn(|| skipped.pop(0)).count() < 2 * PRUNE_SLACK);
+    }
 }
