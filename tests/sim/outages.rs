@@ -217,14 +217,20 @@ fn late_grant_is_released() {
 /// The repeats come while a server recovers, from all clients that had a call in flight.
 #[test]
 fn release_is_repeated_once_a_second() {
-    // With the default `max_ttl`, no probe is due in this time, whose commands would be counted too.
-    let world = world(1);
-    let caller = connected(&world, world.cluster().config().ttl(TTL));
+    let (world, caller) = one_node(PLAIN, TTL);
     let link = world.link(caller.0, 0);
     link.hold();
     acquiring(&world, &caller, Duration::ZERO).unwrap_err();
     link.retransmit_late(6 * TTL);
     link.mend();
+    // The client reconnects for a probe or after a second of silence, as the probe's jitter decides. The count begins
+    // after that handshake and the first release.
+    let at_the_cut = served(&world);
+    for _ in 0..100 {
+        if served(&world) == at_the_cut {
+            run(&world, ms(10));
+        }
+    }
     run(&world, ms(300));
     let before = served(&world);
     run(&world, 2 * TTL);
