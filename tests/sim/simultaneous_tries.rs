@@ -331,7 +331,7 @@ fn try_run_starts_no_try_after_four_seconds() {
     let mut held =
         Vec::from(["job/1", "job/2", "job/0"].map(|name| finish(&world, &take(name), TTL)));
     run(&world, ms(10));
-    for (node, digit) in ["e", "f"].into_iter().enumerate() {
+    for (node, digit) in ["0", "1"].into_iter().enumerate() {
         world
             .server(node)
             .overwrite("job/0", &digit.repeat(40), ms(60_000));
