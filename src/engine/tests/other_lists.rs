@@ -4,12 +4,12 @@ use super::*;
 use crate::proto::shared_settings::Entry;
 
 /// A record whose only entry was stored `age` ago, for nine seconds.
-fn record(id: &str, nodes: &str, age: Duration) -> Vec<Entry> {
+pub(super) fn record(id: &str, nodes: &str, age: Duration) -> Vec<Entry> {
     let line = format!("{id} 0 0 9000 1 60000 1e-2 5000 5000 off true false {nodes}");
     Entry::decode_all(line.as_bytes(), age)
 }
 
-fn old_list(age: Duration) -> Vec<Entry> {
+pub(super) fn old_list(age: Duration) -> Vec<Entry> {
     record("old", "a= b= c=", age)
 }
 

@@ -18,15 +18,15 @@ fn reporting(is_redis: bool, nodes: usize) -> Scene {
     })
 }
 
-fn on_redis() -> Scene {
+pub(super) fn on_redis() -> Scene {
     reporting(true, 3)
 }
 
-fn on_a_database() -> Scene {
+pub(super) fn on_a_database() -> Scene {
     reporting(false, 1)
 }
 
-fn stored(node: usize, op: &Op) -> Reply {
+pub(super) fn stored(node: usize, op: &Op) -> Reply {
     match op {
         Op::Admin(_) => Reply::Admin(Box::new(Ok(AdminReply::Done(true)))),
         _ => took(node, op),
@@ -44,7 +44,7 @@ fn admin_ops(requests: &[(usize, Request)]) -> impl Iterator<Item = &AdminOp> {
 }
 
 /// The number of locks in each request for labels.
-fn labelled(requests: &[(usize, Request)]) -> Vec<usize> {
+pub(super) fn labelled(requests: &[(usize, Request)]) -> Vec<usize> {
     let size = |op: &AdminOp| match op {
         AdminOp::Label { locks, .. } => Some(locks.len()),
         _ => None,
@@ -53,7 +53,7 @@ fn labelled(requests: &[(usize, Request)]) -> Vec<usize> {
 }
 
 /// The topic of each report that is written.
-fn reported(requests: &[(usize, Request)]) -> Vec<Topic> {
+pub(super) fn reported(requests: &[(usize, Request)]) -> Vec<Topic> {
     let topic = |op: &AdminOp| match op {
         AdminOp::Reports {
             topic,

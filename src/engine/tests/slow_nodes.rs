@@ -5,7 +5,7 @@ use std::assert_matches;
 use super::*;
 
 /// Node 2 is too far behind to be asked, and the other nodes accept every request.
-fn skips_the_last(node: usize, op: &Op) -> Reply {
+pub(super) fn skips_the_last(node: usize, op: &Op) -> Reply {
     match node {
         2 => Reply::NotSent(Fault::skipped()),
         _ => took(node, op),
@@ -13,7 +13,7 @@ fn skips_the_last(node: usize, op: &Op) -> Reply {
 }
 
 /// Acquires the lock with a round that skips node 2.
-fn held_without_the_last(scene: &mut Scene) -> Acquired {
+pub(super) fn held_without_the_last(scene: &mut Scene) -> Acquired {
     let mut outcome = scene.acquire(Wait::Forever);
     let mut round = scene.requests();
     // A connection refuses a request before any server can answer.
