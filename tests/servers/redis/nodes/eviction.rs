@@ -97,7 +97,10 @@ fn replaced_marker_costs_running_clients_nothing() {
     let config = || defaults(caches.urls()).ttl(60_000 * MS).auto_extend(false);
     let (holder, idle) = (running(config()), running(config()));
     let guard = block_on(take(&holder, "job"));
-    turn_over(caches.iter(), MARKER, &[&key("job")]);
+    // The server is younger than its wait, so a founding record without the new marker would deny it the vote.
+    for evicted in ["quorumlock:*:founders", MARKER] {
+        turn_over(caches.iter(), evicted, &[&key("job")]);
+    }
     try_once(&open(config())).unwrap();
     let refused = block_on(idle.lock("job").try_acquire()).unwrap_err();
     assert!(refused.is_contended(), "{refused}");
