@@ -167,25 +167,27 @@ fn evicted_origin_of_a_promoted_cache_costs_no_try() {
     });
 }
 
-/// The locks have a database of their own, so the cache's memory does not show whether that was flushed. From version
-/// 7.4 on, Redis may not count a flush, and an object that was freed in the background may be its only trace.
+/// From version 7.4 on, Redis frees the keys of a flush in the background, as it does a large object after `UNLINK`.
+/// The locks have a database of their own, whose flush would leave the cache's memory full.
 #[test]
-fn lazy_frees_cause_a_wait_only_where_flushes_go_uncounted() {
+fn lazy_free_costs_no_try_but_a_flush_of_the_locks_database_does() {
     let caches = caches(1);
-    let client = running(defaults(vec![format!("{}/1", caches[0].url())]));
+    let cache = &caches[0];
+    let config = || defaults(vec![format!("{}/1", cache.url())]);
+    let client = running(config());
     let large_set = "for i = 1, 999 do redis.call('SADD', KEYS[1], 'member' .. i) end";
-    run(&caches[0], &["EVAL", large_set, "1", "large"]);
-    run(&caches[0], &["UNLINK", "large"]);
-    turn_over(caches.iter(), MARKER, &[]);
-    let mut probe = caches[0].probe();
-    assert_eq!(probe.info("memory")["lazyfreed_objects"], "1");
-    let version = &probe.info("server")["redis_version"];
-    let version = Vec::from_iter(version.split('.').map(|part| part.parse::<u32>().unwrap()));
-    if version < vec![7, 4] {
-        try_once(&client).unwrap();
-    } else {
-        assert_waits(&client, "a lazy free");
+    run(cache, &["EVAL", large_set, "1", "large"]);
+    run(cache, &["UNLINK", "large"]);
+    turn_over([cache], MARKER, &[]);
+    assert_eq!(cache.probe().info("memory")["lazyfreed_objects"], "1");
+    try_once(&client).unwrap();
+
+    turn_over([cache], MARKER, &[]);
+    let mut probe = cache.patient_probe();
+    for command in [&["SELECT", "1"][..], &["FLUSHDB"]] {
+        assert_eq!(probe.command(command).error(), None);
     }
+    assert_waits(&client, "FLUSHDB");
 }
 
 #[derive(Clone, Copy, Debug)]
