@@ -1,6 +1,6 @@
 //! A released lock soon becomes free, even if the servers reject the release at first.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use support::helpers::*;
 use support::*;
@@ -82,14 +82,59 @@ async fn concurrent_releases_share_script_calls() {
 }
 
 #[tokio::test]
-async fn batch_of_releases_logs_no_denial_for_a_user_without_exists() {
-    let server = Server::start();
-    let acl = Vec::from_iter("ACL SETUSER locker on >secret ~* &* +@all -exists".split(' '));
-    assert_eq!(server.probe().command(&acl).error(), None);
-    let url = server.url().replace("://", "://locker:secret@");
-    assert!(script_calls_to_release_a_set(&server, url).await < 40);
-    let log = server.probe().command(&["ACL", "LOG"]);
-    assert!(log.items().expect("a list").is_empty(), "{log:?}");
+async fn batch_of_releases_logs_no_denial_for_a_user_without_an_optional_command() {
+    for denied in [
+        "-exists",
+        "-mget",
+        "-pubsub +pubsub|numsub",
+        "-pubsub +pubsub|numpat",
+    ] {
+        let server = Server::start();
+        let acl = format!("ACL SETUSER locker on >secret ~* &* +@all {denied}");
+        let acl = Vec::from_iter(acl.split(' '));
+        assert_eq!(server.probe().command(&acl).error(), None);
+        let url = server.url().replace("://", "://locker:secret@");
+        assert!(script_calls_to_release_a_set(&server, url).await < 40);
+        let log = server.probe().command(&["ACL", "LOG"]);
+        assert!(log.items().expect("a list").is_empty(), "{denied}: {log:?}");
+    }
+}
+
+/// A large batch reads the owners and the listeners of all its locks at once, and must still treat each lock by itself.
+#[tokio::test]
+async fn large_batch_of_releases_notifies_listeners_and_spares_other_keys() {
+    for subscribe in ["SUBSCRIBE", "PSUBSCRIBE"] {
+        let server = Server::start();
+        let client = open(patient([server.url()], TTL));
+        let set = client.lock_all((0..40).map(|index| format!("job:{index}")));
+        // The first release finds out that the server accepts batches.
+        set.acquire().await.unwrap().release().await.unwrap();
+        let guard = set.acquire().await.unwrap();
+        let [watched, taken, retyped] = ["job:20", "job:21", "job:22"].map(key);
+        let (mut probe, mut listener) = (server.probe(), server.probe());
+        listener.command(&[subscribe, &watched]);
+        probe.command(&["SET", &taken, "another owner"]);
+        probe.command(&["DEL", &retyped]);
+        probe.command(&["SADD", &retyped, "member"]);
+        probe.command(&["CONFIG", "RESETSTAT"]);
+
+        _ = guard.release().await;
+
+        let message = listener.receive(Instant::now() + TTL).expect(subscribe);
+        let text = message.items().and_then(|items| items.last()?.text());
+        assert_eq!(text.as_deref(), Some("1 freed"));
+        let spared = [taken, retyped].map(String::into_bytes);
+        let has_only_those = || {
+            let mut left = probe.keys("*{job:*}");
+            left.sort();
+            left == spared
+        };
+        assert!(eventually_async(TTL / 4, has_only_those).await);
+        // Redis 6 cannot check for optional commands.
+        let has_check = !probe.info("server")["redis_version"].starts_with("6.");
+        let is_shared_read = probe.commandstats("mget") > 0;
+        assert_eq!(is_shared_read, has_check && subscribe == "SUBSCRIBE");
+    }
 }
 
 /// A cluster with one shard works with a `redis://` URL, but rejects a script whose keys are in different slots. So
