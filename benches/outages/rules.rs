@@ -109,8 +109,13 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
+    /// Whether nodes vote although they have forgotten locks, so that second holders are expected.
+    fn is_unguarded(&self) -> bool {
+        self.case.setting == Setting::Off && self.case.fault.loses_data()
+    }
+
     fn exclusion(&mut self) {
-        if self.case.setting == Setting::Off && self.case.fault.loses_data() {
+        if self.is_unguarded() {
             return;
         }
         for hold in self.history.second_holders() {
@@ -160,6 +165,11 @@ impl Judge<'_> {
     fn answers(&mut self) {
         for call in self.history.false_refusals() {
             self.report("rule 4, a free lock was contended", call);
+        }
+        // The emptied majority grants such a try. If the holders use other addresses, their key on the remaining node
+        // vetoes it (P42), and the try repeats its request first. The alternative to that late refusal is a second holder.
+        if self.is_unguarded() {
+            return;
         }
         for call in &self.history.calls {
             let is_slow = call.kind == Kind::Challenge
