@@ -36,7 +36,7 @@ impl Bare {
         let mut load = |file| {
             // A release reserves the lock for the next waiter. This client cannot recover if its reservation expires,
             // so reservations are lengthened from 100 ms to 60 s.
-            let text = script(file).replace("STATES_TURN = 100,", "STATES_TURN = 60000,");
+            let text = script(file).replace("MAX_TURNS = 100,", "MAX_TURNS = 60000,");
             assert!(text.contains("= 60000,"), "{file} has changed");
             let mut command = redis::cmd("SCRIPT");
             command.arg("LOAD").arg(text);
