@@ -129,8 +129,9 @@ fn drive(world: &World, plan: Plan) -> Result<Tally, String> {
     world.end_outside();
     heal(world);
     start_the_dead(world);
+    let healed = world.elapsed();
     liveness::check(&seen, &workers)?;
-    leftovers::check(&seen)?;
+    leftovers::check(&seen, healed)?;
     Ok(Tally {
         granted: seen.granted.get(),
         faults: storm.drawn.get(),
