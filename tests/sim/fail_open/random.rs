@@ -16,6 +16,10 @@ const NAMES: usize = 3;
 /// By how much a call may exceed its wait. The verdict can take several rounds and a new connection.
 const SLACK: Duration = ms(3_000);
 
+/// The same on slow nodes, where an acquisition can use all of its 2 s. A call may need two in a row, with a read of the
+/// holder between them: the stand-in and then the lock, if the votes return, or a fill's try and its repeat.
+const SLOW_SLACK: Duration = ms(4_000).saturating_add(NODE_TIMEOUT);
+
 #[support::tier(standard, "simulates a quarter of an hour")]
 #[test]
 fn service_survives_random_outages() {
@@ -27,8 +31,10 @@ fn service_survives_random_outages() {
 
 fn random_outages(world: &World) -> Result<Tally, String> {
     let latency = world.span(ms(1), ms(40));
+    let slow_until = Rc::new(Cell::new(Duration::ZERO));
     let recover = || {
         heal(world);
+        slow_until.set(slow_until.get().min(world.elapsed()));
         (0..world.nodes()).for_each(|node| world.server(node).latency(latency / 2, latency));
     };
     recover();
@@ -57,18 +63,20 @@ fn random_outages(world: &World) -> Result<Tally, String> {
             &clients[client],
             name,
             &workers[client][name],
+            &slow_until,
         ));
         let pause = world.span(ms(0), gap);
         let others = (pause * rate as u32).as_secs() as u32;
         for name in other_names.by_ref().take(others as usize) {
             world.run_for(pause / (others + 1))?;
-            calls.push(request(world, &clients[0], name, &Rc::default()));
+            let is_working = Rc::default();
+            calls.push(request(world, &clients[0], name, &is_working, &slow_until));
         }
         world.run_for(pause / (others + 1))?;
         match world.chance(12) {
             0 => recover(),
             1 => {
-                disturb(world, clients[client].0);
+                disturb(world, clients[client].0, &slow_until);
                 tally.faults += 1;
             }
             _ => {}
@@ -93,7 +101,7 @@ fn random_outages(world: &World) -> Result<Tally, String> {
 }
 
 /// Gives most nodes a fault, usually the same one. A third of the faults are latency, up to twice `node_timeout`.
-fn disturb(world: &World, process: ProcessId) {
+fn disturb(world: &World, process: ProcessId, slow_until: &Cell<Duration>) {
     let faults = 12;
     let latency = world.span(ms(1), NODE_TIMEOUT);
     let jitter = world.span(ms(0), latency);
@@ -115,7 +123,10 @@ fn disturb(world: &World, process: ProcessId) {
             5 => server.fail_with(FaultKind::Auth),
             6 => world.link(process, node).reset(Reset::Before),
             7 => world.link(process, node).swallow(),
-            _ => server.latency(latency - jitter, latency),
+            _ => {
+                server.latency(latency - jitter, latency);
+                slow_until.set(Duration::MAX);
+            }
         }
     }
 }
@@ -135,6 +146,7 @@ fn request(
     who: &Process,
     name: usize,
     is_working: &Rc<Cell<bool>>,
+    slow_until: &Rc<Cell<Duration>>,
 ) -> Task<Result<bool, String>> {
     let wait = [ms(0), ms(100), ms(700), ms(5_000)][world.chance(4) as usize];
     let wait = world.span(wait / 2, wait);
@@ -158,6 +170,7 @@ fn request(
         2 * TTL
     };
     let (clock, is_working, lock) = (world.clone(), Rc::clone(is_working), lock.fail_open());
+    let slow_until = Rc::clone(slow_until);
     world.spawn(who.0, async move {
         let (began, failure) = (Cell::new(None), Cell::new(None));
         let work = |_| async {
@@ -177,11 +190,15 @@ fn request(
         });
         select(call, Box::pin(clock.sleep(cancel_after))).await;
         let waited = began.get().unwrap_or(clock.elapsed()) - called;
+        let slack = match slow_until.get() > called {
+            true => SLOW_SLACK,
+            false => SLACK,
+        };
         match failure.take() {
             Some(error) if !error.is_contended() => {
                 Err(format!("{context}: after {waited:?}: {error}"))
             }
-            _ if waited > wait + SLACK => Err(format!("{context}: waited {waited:?}")),
+            _ if waited > wait + slack => Err(format!("{context}: waited {waited:?}")),
             _ => Ok(began.get().is_some()),
         }
     })
