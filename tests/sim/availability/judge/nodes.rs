@@ -333,6 +333,12 @@ impl Judge<'_> {
                 if handshake.contains(&pause.start) && wait.contains(&pause.start) {
                     wait.end += pause.end - pause.start;
                 }
+                // internals/protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: a client that was paused across a restart may count the wait from the end of its pause
+                if pause.contains(&restart.down.end) && restart.vote > restart.down.end {
+                    let found = self.reaches(process, node, pause.end);
+                    let whole_wait = restart.vote - restart.down.end;
+                    wait.end = wait.end.max(found.saturating_add(whole_wait));
+                }
             }
             (wait, Cause::NoVote)
         };
