@@ -16,8 +16,9 @@ const NAMES: usize = 3;
 /// By how much a call may exceed its wait. The verdict can take several rounds and a new connection.
 const SLACK: Duration = ms(3_000);
 
-/// The same on slow nodes, where an acquisition can use all of its 2 s. A call may need two in a row, with a read of the
-/// holder between them: the stand-in and then the lock, if the votes return, or a fill's try and its repeat.
+/// The same while a round trip can take half of `node_timeout`, so that an acquisition can use all of its 2 s. A call may
+/// need two in a row, with a read of the holder between them: the stand-in and then the lock, if the votes return,
+/// or a fill's try and its repeat.
 const SLOW_SLACK: Duration = ms(4_000).saturating_add(NODE_TIMEOUT);
 
 #[support::tier(standard, "simulates a quarter of an hour")]
@@ -125,7 +126,9 @@ fn disturb(world: &World, process: ProcessId, slow_until: &Cell<Duration>) {
             7 => world.link(process, node).swallow(),
             _ => {
                 server.latency(latency - jitter, latency);
-                slow_until.set(Duration::MAX);
+                if latency > NODE_TIMEOUT / 4 {
+                    slow_until.set(Duration::MAX);
+                }
             }
         }
     }

@@ -2,7 +2,7 @@
 //! last for as long as it was manually extended. A long TTL must leave no key for longer than `max_ttl`.
 //!
 //! A fault can also swallow a release, and the client may exit before it reaches that node again. So a minority may keep
-//! a key for as long as a manual extension during the faults can last. Such a key blocks nobody.
+//! a key for as long as a manual extension during the faults can last. The other nodes are a quorum.
 
 use std::time::Duration;
 

@@ -334,10 +334,9 @@ impl Judge<'_> {
                     wait.end += pause.end - pause.start;
                 }
                 // internals/protocol.md#p10-a-node-that-lost-its-data-has-no-vote-for-a-while: a client that was paused across a restart may count the wait from the end of its pause
-                if pause.contains(&restart.down.end) && restart.vote > restart.down.end {
-                    let found = self.reaches(process, node, pause.end);
-                    let whole_wait = restart.vote - restart.down.end;
-                    wait.end = wait.end.max(found.saturating_add(whole_wait));
+                if pause.contains(&restart.down.start) && pause.contains(&restart.down.end) {
+                    let overlap = pause.end - restart.down.end;
+                    wait.end = wait.end.max(restart.vote + overlap);
                 }
             }
             (wait, Cause::NoVote)
