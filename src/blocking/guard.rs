@@ -28,7 +28,7 @@ use crate::quorum::FencingToken;
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "the lock is released when the guard is dropped"]
+#[must_use = "dropping the guard releases the lock; write `let _guard =`, because `let _ =` drops it at once"]
 pub struct Guard {
     guard: guard::Guard,
 }
