@@ -6,7 +6,7 @@ use super::wait::{wait, wait_for};
 use crate::api::guard;
 use crate::api::guard::Held;
 use crate::api::ticket::LeaseTicket;
-use crate::error::{DetachError, ExtendError, Loss, ReleaseError, RunError};
+use crate::error::{DetachError, ExtendError, Loss, LossCause, ReleaseError, RunError};
 use crate::quorum::FencingToken;
 
 /// A held lock: [`quorumlock::Guard`](crate::Guard) with calls that block.
@@ -151,6 +151,20 @@ impl Guard {
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.guard.loss()
+    }
+
+    /// What the client saw when it lost the lock, or `None` while the lock is held: see
+    /// [`Guard::loss_cause`](crate::Guard::loss_cause).
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// let guard = quorumlock::blocking::Client::in_memory(3).lock("job").acquire().unwrap();
+    /// assert!(guard.loss_cause().is_none());
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn loss_cause(&self) -> Option<LossCause> {
+        wait(self.guard.loss_cause())
     }
 
     /// Blocks until the lock is lost and returns the reason, or returns `None` after `limit` on the boot-time clock.

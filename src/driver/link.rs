@@ -252,6 +252,7 @@ fn receive_from_store(
                 node.on_store_ready(id, identity, now);
             }
             Poll::Ready(StoreEvent::Reached) => node.on_step(id, DialStep::Login, now),
+            Poll::Ready(StoreEvent::LoggedIn) => node.on_step(id, DialStep::FirstQuery, now),
             Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
             Poll::Ready(StoreEvent::Notice(notice)) => node.on_store_notice(notice, now),
             // The node has closed this connection in the present step.

@@ -10,7 +10,7 @@ pub enum JobError {
     #[error(transparent)]
     Acquire(#[from] AcquireError),
     /// The lock was lost before the run's done mark was confirmed. Another host may repeat the work.
-    #[error("the lock was lost before the run was recorded: {0}")]
+    #[error("the lock was lost before the run was recorded: {0}{pointer}", pointer = .0.pointer_to_cause())]
     Lost(Loss),
     /// The work never started, for one of three reasons. No quorum could read the done mark (the record of the job's
     /// last run), or no quorum confirmed it for [`Job::mark_first`](crate::Job::mark_first), or the clocks of the

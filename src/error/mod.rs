@@ -10,6 +10,7 @@ mod config;
 mod failures;
 mod jobs;
 mod limit;
+mod loss_cause;
 mod overload;
 mod ready;
 mod ticket;
@@ -20,6 +21,10 @@ pub use config::{ConfigError, Origin};
 pub(crate) use failures::Failures;
 pub use jobs::{JobError, PublishError};
 pub use limit::WaitLimit;
+pub use loss_cause::LossCause;
+#[cfg(feature = "_command")]
+pub use loss_cause::LossKind;
+pub(crate) use loss_cause::Observed;
 pub(crate) use overload::Overload;
 pub use ready::ReadyError;
 pub use ticket::{ReleaseTicketError, RenewTicketError};
@@ -151,7 +156,7 @@ impl From<AcquireError> for AttachError {
     }
 }
 
-/// Why a lock is not held any more.
+/// How a hold has ended. A [`LossCause`] says what led to that, and so does the warning `lock lost` in the log.
 ///
 /// An operation that can fail for no other reason returns a `Loss` directly. Other operations that find the lock lost,
 /// such as [`Guard::detach`], wrap it in their own error type.
@@ -161,19 +166,13 @@ impl From<AcquireError> for AttachError {
 #[non_exhaustive]
 pub enum Loss {
     /// The lease expired: no quorum extended it in time.
-    #[error(
-        "the lease expired before it was extended: the servers failed, this process stalled, or auto_extend is off"
-    )]
+    #[error("the lease expired before it was extended")]
     Expired,
     /// The key is missing on so many nodes that no quorum holds it.
-    #[error(
-        "the lock's key is gone: it was deleted, lost with a server's data, or expired early (drift.factor)"
-    )]
+    #[error("the lock's key is gone")]
     Deleted,
     /// Another owner has the key on so many nodes that this holder cannot have a quorum.
-    #[error(
-        "another owner holds the lock's key: ours was deleted, lost with a server's data, or expired early (drift.factor)"
-    )]
+    #[error("another owner holds the lock's key")]
     Taken,
     /// The nodes' clocks have gained on this machine's, by so much that the lease's keys may have expired.
     /// This machine was paused without its clock noticing, as happens to a suspended virtual machine; or the nodes'
@@ -213,6 +212,17 @@ impl Loss {
     pub(crate) fn is_own(self) -> bool {
         matches!(self, Loss::Released | Loss::Detached | Loss::Closed)
     }
+
+    /// Ends the message of an error whose caller has no guard to ask for the [`LossCause`]. A `Loss` is `Copy`, and has
+    /// no room for it.
+    fn pointer_to_cause(self) -> &'static str {
+        match self {
+            Loss::Expired | Loss::Deleted | Loss::Taken => {
+                "; the warning \"lock lost\" in the log names the cause"
+            }
+            _ => "",
+        }
+    }
 }
 
 /// Why [`Guard::release`](crate::Guard::release) failed.
@@ -220,7 +230,7 @@ impl Loss {
 #[non_exhaustive]
 pub enum ReleaseError {
     /// The lock was lost before it was released. Another client may have held it since then.
-    #[error("the lock was lost before it was released: {0}")]
+    #[error("the lock was lost before it was released: {0}{pointer}", pointer = .0.pointer_to_cause())]
     Lost(Loss),
     /// The lock was held to the end, but no quorum of nodes confirmed its release. The client keeps
     /// trying in the background. Until it succeeds, or the TTL is over, other clients may find the lock held.
@@ -286,7 +296,7 @@ pub enum RunError {
     #[error(transparent)]
     Acquire(#[from] AcquireError),
     /// The lock was lost while the work ran. The work was stopped, or its result was discarded.
-    #[error("the lock was lost while the work ran: {0}")]
+    #[error("the lock was lost while the work ran: {0}{pointer}", pointer = .0.pointer_to_cause())]
     Lost(Loss),
 }
 

@@ -12,12 +12,14 @@ pub(crate) enum DialStep {
     Connect,
     Tls,
     Login,
+    /// PostgreSQL has accepted the login. A pooler does that by itself, and then queues the query for its pool.
+    FirstQuery,
 }
 
 impl DialStep {
     /// Whether the server has accepted the connection. From then on the attempt costs it work.
     pub(crate) fn is_accepted(self) -> bool {
-        matches!(self, DialStep::Tls | DialStep::Login)
+        matches!(self, DialStep::Tls | DialStep::Login | DialStep::FirstQuery)
     }
 
     /// The fault of an attempt that is still at this step after `limit`.
@@ -28,6 +30,10 @@ impl DialStep {
             DialStep::Connect => (FaultKind::Timeout, "no connection"),
             DialStep::Tls => (FaultKind::Tls, "no answer to the handshake"),
             DialStep::Login => (FaultKind::Timeout, "connected, but no answer"),
+            DialStep::FirstQuery => {
+                let detail = format!("logged in, but no answer within {} ms", limit.as_millis());
+                return Fault::new(FaultKind::Timeout, detail).caused_by(Cause::NoFirstAnswer);
+            }
         };
         let observed = format!("{what} within {} ms", limit.as_millis());
         if self == DialStep::Tls {

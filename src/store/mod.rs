@@ -75,6 +75,9 @@ pub(crate) trait Store: Sized {
 pub(crate) enum StoreEvent {
     /// A server has accepted a socket, so the attempt costs it work. It may be reported repeatedly before `Ready`.
     Reached,
+    /// The login has succeeded, and the first query is on its way.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    LoggedIn,
     Ready(NodeIdentity),
     Replies(BatchReply),
     /// The locks whose keys begin with these bytes were released.
@@ -115,6 +118,11 @@ impl Notifier {
     /// the replies to the current batch have been delivered.
     pub(crate) fn queue_message(&self, key: Vec<u8>, message: QueueMessage) {
         let _ = self.deferred.send(StoreEvent::Queue(key, message));
+    }
+
+    #[cfg(feature = "postgres")]
+    fn logged_in(&self) {
+        self.send(StoreEvent::LoggedIn);
     }
 
     /// Reports a problem for the log.

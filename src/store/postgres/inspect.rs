@@ -36,6 +36,10 @@ impl Session {
                 "a pooler or proxy is in between, so waiters poll and statements are not prepared",
                 "if it keeps one server connection for each client, add pool_mode=session to the URL",
             ));
+            findings.push(Finding::note(
+                "if other queries fill the pooler's pool for a few seconds, held locks are lost",
+                Fault::POOL_REMEDY,
+            ));
         }
         Ok(NodeReport {
             product: Some("PostgreSQL".into()),

@@ -105,6 +105,7 @@ impl Session {
         notifier: &Notifier,
     ) -> Result<(Session, NodeIdentity), Fault> {
         let is_chosen = notifications::spawn(connection, notifier.clone());
+        notifier.logged_in();
         let row = client
             .query_typed_one(include_str!("sql/describe.sql"), &[])
             .await;
@@ -138,6 +139,7 @@ impl Session {
             since,
             data_age: age,
             founded: age,
+            is_pooled: !is_direct,
             ..NodeIdentity::default()
         };
         let session = Session {

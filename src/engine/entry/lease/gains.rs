@@ -31,6 +31,8 @@ impl Lease {
         if self.deadline() <= now {
             return None;
         }
+        self.measure_lateness(now);
+        self.delays.on_cut(span);
         self.schedule.cut(span, self.hold.spec().terms.extend_every);
         if self.deadline() <= now {
             return Some(Loss::Frozen);
