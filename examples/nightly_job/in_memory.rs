@@ -7,13 +7,17 @@ use quorumlock::AcquireError;
 use quorumlock::testing::Cluster;
 use tokio::time::{sleep, timeout};
 
+use crate::rollback;
 use crate::worker::{MAX_TTL, TTL};
 
 /// Runs the scenario, and fails at the first step with an unexpected result.
 pub async fn run() -> Result<(), Box<dyn Error>> {
     let began = Instant::now();
     let say = |text| crate::scenario::say(began, text);
+    show_rollback(began).await?;
+
     let nodes = Cluster::new(5);
+    say("Five nodes are up. Three workers start, and compete for one lock.");
     let worker = || nodes.client_with(nodes.config().ttl(TTL).max_ttl(MAX_TTL));
     let workers = [worker()?, worker()?, worker()?];
     let [first, second, third] = workers
@@ -54,4 +58,15 @@ pub async fn run() -> Result<(), Box<dyn Error>> {
     let _guard = third.acquire().await?;
     say("Worker 3 gets the lock, and finishes the job.");
     Ok(())
+}
+
+async fn show_rollback(began: Instant) -> Result<(), Box<dyn Error>> {
+    let nodes = Cluster::new(5);
+    let client = nodes.client_with(rollback::configure(nodes.config()))?;
+    let freeze = async || {
+        (0..3).for_each(|index| nodes.node(index).hang());
+        Ok(())
+    };
+    let keys = || Ok(nodes.copies(rollback::NAME));
+    Ok(rollback::show(began, &client, freeze, keys).await?)
 }

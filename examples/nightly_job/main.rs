@@ -6,6 +6,7 @@
 //! worker.rs     how a service uses the library: read this one
 //! reporter.rs   the worker's pipes to the parent process
 //! scenario.rs   the faults, and what must happen after each
+//! rollback.rs   the first scene, in which a round fails and is rolled back
 //! overlap_check.rs    checks that no two workers run the job at the same time
 //! in_memory.rs  a short version for machines without a server
 //! workers.rs, nodes.rs, events.rs    worker processes, nodes, and the events on the pipes
@@ -23,6 +24,7 @@ mod in_memory;
 mod nodes;
 mod overlap_check;
 mod reporter;
+mod rollback;
 mod scenario;
 mod worker;
 mod workers;
