@@ -293,7 +293,7 @@ fn first_program_locks_on_three_of_five_new_nodes() {
         .env("QUORUMLOCK_NODES", &nodes.urls)
         .output()
         .unwrap();
-    let is_locked = String::from_utf8_lossy(&output.stdout).contains("Locked, with fencing token");
+    let is_locked = String::from_utf8_lossy(&output.stdout).contains("Locked");
     assert!(output.status.success() && is_locked, "{output:?}");
 }
 

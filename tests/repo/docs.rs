@@ -195,6 +195,7 @@ fn links_lead_to_files_and_headings() {
     for name in [
         "README.md",
         "CHANGELOG.md",
+        "UPGRADING.md",
         ".github/CONTRIBUTING.md",
         ".github/SECURITY.md",
     ] {
@@ -230,6 +231,23 @@ fn index_links_to_every_page() {
         let has_link = links.iter().any(|(file, _)| docs.join(file) == page);
         assert!(has_link || !needs_link, "{page:?}");
     }
+}
+
+/// The README, the crate's page and the guide begin with one program, which a newcomer can take in at a glance.
+#[test]
+fn front_pages_begin_with_the_same_short_program() {
+    let first_program = |page: &str| -> Vec<String> {
+        let text = fs::read_to_string(root().join(page)).unwrap();
+        let text = text.replace("//! ", "").replace("//!", "");
+        let mut code = text.split("```").skip(1).step_by(2);
+        let program = code.find(|code| !code.starts_with("sh\n") && !code.starts_with("toml\n"));
+        program.unwrap().lines().skip(1).map(Into::into).collect()
+    };
+    let program = first_program("README.md");
+    assert!(program.iter().any(|line| line.contains("fn main")));
+    assert!(program.len() <= 15, "{program:#?}");
+    assert_eq!(first_program("src/lib.rs"), program);
+    assert_eq!(first_program("docs/guide.md"), program);
 }
 
 /// Readers copy these programs, and an unconfirmed release must not fail work that is done.

@@ -1,4 +1,4 @@
-//! A new user's experiments with the README's program: it soon has its lock, or says why not and until when.
+//! A new user's experiments with the README's program: it soon has its lock, or logs why not and until when.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
@@ -7,7 +7,8 @@ use std::sync::{LazyLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use quorumlock::Client;
+use quorumlock::blocking::Client;
+use quorumlock::{Config, RestartGuard};
 use support::{Cluster, Reply, Server, ServerClock, eventually, spawn_tied};
 
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| super::examples::program("first_lock"));
@@ -42,9 +43,7 @@ impl Run {
                 }
             })
         });
-        let run = Run { child, lines, log };
-        run.assert_prints("Asking for the lock");
-        run
+        Run { child, lines, log }
     }
 
     #[track_caller]
@@ -69,12 +68,18 @@ impl Run {
         assert!(line.starts_with("Locked"), "{line}");
     }
 
+    /// Starts the program on nodes without a vote. `Client::ready` must name `cause`, and the program must log its wait.
     #[track_caller]
-    fn assert_explains(&self, cause: &str) {
-        let line = self.lines.recv_timeout(Duration::from_secs(2)).unwrap();
-        assert!(line.starts_with("Waiting while locks pause for "), "{line}");
+    fn start_paused(nodes: &Cluster, cause: &str) -> Run {
+        let config = Config::new(nodes.urls()).restart_guard(RestartGuard::TrustAof);
+        let why = Client::with_config(config).unwrap().ready().unwrap_err();
+        let why = why.to_string();
+        assert!(why.starts_with("locks pause for "), "{why}");
         // Nodes with two different causes need room for their total, and for naming the prefix.
-        assert!(line.contains(cause) && line.len() <= 250, "{line}");
+        assert!(why.contains(cause) && why.len() <= 236, "{why}");
+        let run = Run::start(nodes);
+        run.assert_logs("waiting until enough nodes count");
+        run
     }
 }
 
@@ -107,11 +112,12 @@ fn used_nodes() -> Cluster {
 
 #[test]
 fn example_is_the_readmes_program() {
+    // The example has its settings in code, so that it needs no file.
     let code = |text: &'static str| {
-        let lines = text.lines().skip_while(|line| !line.starts_with("use "));
+        let lines = text.lines().skip_while(|line| *line != "#[tokio::main]");
         let lines = lines.take_while(|line| *line != "```");
         lines
-            .filter(|line| !line.contains("let nodes ="))
+            .filter(|line| !line.contains("let client ="))
             .collect::<Vec<_>>()
     };
     assert_eq!(
@@ -166,22 +172,22 @@ fn locks_after_two_return_and_a_third_dies() {
     Run::start(&nodes).assert_locks();
 }
 
-#[tokio::test]
-async fn explains_five_nodes_after_one() {
+#[test]
+fn explains_five_nodes_after_one() {
     let nodes = new_nodes();
     let single = Client::open([nodes[0].url()]).unwrap();
-    single.lock("report").run(async |_held| ()).await.unwrap();
+    single.lock("report").run(|_held| ()).unwrap();
     // Nodes that are first used within ten seconds of each other may count as one new set.
-    tokio::time::sleep(Duration::from_secs(11)).await;
-    Run::start(&nodes).assert_explains("joined late");
+    thread::sleep(Duration::from_secs(11));
+    Run::start_paused(&nodes, "joined late");
 }
 
 #[test]
 fn explains_three_of_five_and_its_remedy_works() {
     let nodes = new_nodes();
     nodes.iter().skip(3).for_each(Server::kill);
-    let run = Run::start(&nodes);
-    run.assert_explains("5 of 5 nodes unusable: 3 had no data under this prefix, 2 failed");
+    let cause = "5 of 5 nodes unusable: 3 had no data under this prefix, 2 failed";
+    let run = Run::start_paused(&nodes, cause);
     nodes[3].restart();
     run.assert_locks();
 }
@@ -200,7 +206,7 @@ fn explains_flushall_beside_a_holder() {
     assert!(eventually(Duration::from_secs(10), || nodes
         .iter()
         .all(is_recorded)));
-    Run::start(&nodes).assert_explains("lost data");
+    Run::start_paused(&nodes, "lost data");
 }
 
 /// The program exits with an error if it has lost its lock.
