@@ -152,6 +152,19 @@ impl Node {
 
     /// A PEM file with the certificate authorities to trust, instead of the system's. It may also hold the
     /// server's own certificate, such as a self-signed one.
+    ///
+    /// With this file, the client accepts three kinds of server certificate that browsers refuse:
+    ///
+    /// - a self-signed certificate, if exactly that certificate is in the file;
+    /// - a certificate of X.509 version 1;
+    /// - a certificate that names its host only in the common name.
+    ///
+    /// Without it, a self-signed certificate works if exactly that certificate is in the system's store, and it has the
+    /// host as a subject alternative name. A root certificate must itself be valid and allowed to sign, like any other
+    /// issuer.
+    ///
+    /// On PostgreSQL the file may hold just an intermediate authority, whereas `sslrootcert` must hold the self-signed
+    /// root. With `sslmode=require` and this file, the client checks the host name too.
     #[must_use]
     pub fn ca_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.files.ca = Some(file.into());
@@ -174,6 +187,11 @@ impl Node {
 
     /// How much of the server's certificate is verified. The default is [`TlsVerify::Full`], or for PostgreSQL the
     /// level that `sslmode` implies.
+    ///
+    /// Unlike psql, the client ignores a host name's final dot, verifies `hostaddr` if there is no `host`, and treats an
+    /// empty `PGSSLMODE` as unset. It is stricter about unusual kinds of key, server certificates with `CA:TRUE`, and
+    /// rare forms of name constraints, policies and revocation lists. Channel binding needs a server certificate that is
+    /// signed with ECDSA or RSA PKCS #1. In a `jdbc:` URL without an `sslmode`, `ssl=true` means `verify-full`.
     ///
     /// ```
     /// use quorumlock::{Config, Node, TlsVerify};

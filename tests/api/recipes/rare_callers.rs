@@ -1,4 +1,4 @@
-//! "Callers that lock rarely" in docs/stores/redis.md: the nodes are flushed an hour before the next call.
+//! "Callers that lock rarely" in docs/restarts.md: the nodes are flushed an hour before the next call.
 
 use std::time::Duration;
 

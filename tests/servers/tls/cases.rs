@@ -14,7 +14,7 @@ pub enum Outcome {
     /// The certificate is accepted if the root file is given as `ca_file`. With `sslrootcert`, both quorumlock and psql
     /// refuse it.
     NeedsCaFile(&'static str),
-    /// quorumlock refuses the certificate, although psql accepts it. docs/stores/tls.md refers to these cases.
+    /// quorumlock refuses the certificate, although psql accepts it. `Node::tls_verify` documents these cases.
     Stricter(&'static str),
     /// quorumlock refuses the certificate's host name, although psql accepts it.
     StricterOnName,

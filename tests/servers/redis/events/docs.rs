@@ -6,20 +6,23 @@ use super::event::Event;
 use super::expected::{Expected, HeldLock, NewLocks, expected};
 use super::setup::Setup;
 
-/// The rows of the table in `docs/stores/replicas.md`, with the set-ups that each stands for.
+/// The rows of the table in `docs/restarts.md`, with the set-ups that each stands for.
 const ROWS: [(&str, &[Setup]); 6] = [
     (
         "3 or 5 independent servers",
         &[Setup::ThreeServers, Setup::FiveServers],
     ),
     (
-        "[a cluster](#cluster) of three or more shards",
+        "[a cluster](stores/replicas.md#cluster) of three or more shards",
         &[Setup::ThreeShards],
     ),
-    ("[Sentinel](#sentinel)", &[Setup::Sentinel]),
+    (
+        "[Sentinel](stores/replicas.md#sentinel)",
+        &[Setup::Sentinel],
+    ),
     ("a cluster of one shard", &[Setup::OneShard]),
     (
-        "[one address before replicas](#one-address-before-replicas)",
+        "[one address before replicas](stores/replicas.md#one-address-before-replicas)",
         &[Setup::OneAddress],
     ),
     ("one server", &[Setup::OneServer]),
@@ -34,16 +37,23 @@ const COLUMNS: [(&str, Event); 6] = [
     ("`FLUSHALL`", Event::FlushAll),
 ];
 
-/// The rows of the table in `docs/stores/redis.md`, on restarts of all independent nodes: in turn, and at once.
-const RESTARTS: [(&str, [Event; 2]); 3] = [
+/// The sentences of `docs/restarts.md` on restarts of all independent nodes, with the outcome that each states, and the
+/// events that it stands for.
+const RESTARTS: [(&str, &str, &[Event]); 2] = [
     (
-        "with AOF, and `restart_guard = \"trust-aof\"`",
-        [Event::AllInTurnTrusted, Event::AllAtOnceTrusted],
+        "If all independent servers restart, at once or in quick succession, new locks pause.",
+        "pause",
+        &[
+            Event::AllInTurn,
+            Event::AllAtOnce,
+            Event::AllInTurnEmpty,
+            Event::AllAtOnceEmpty,
+        ],
     ),
-    ("with AOF", [Event::AllInTurn, Event::AllAtOnce]),
     (
-        "without persistence",
-        [Event::AllInTurnEmpty, Event::AllAtOnceEmpty],
+        "With append-only files and `\"trust-aof\"`, that has no effect.",
+        "no effect",
+        &[Event::AllInTurnTrusted, Event::AllAtOnceTrusted],
     ),
 ];
 
@@ -101,22 +111,20 @@ fn failover_table_in_redis_docs_matches_the_tested_outcomes() {
         );
         table += &format!("| {name} | {} |\n", cells(&setups[0]).join(" | "));
     }
-    let page = page("stores/replicas.md");
-    let lines = page.lines().skip_while(|line| !line.starts_with('|'));
-    let first: Vec<_> = lines.take_while(|line| line.starts_with('|')).collect();
     assert!(
-        first.join("\n") == table.trim_end(),
-        "docs/stores/replicas.md must open with\n{table}"
+        page("restarts.md").contains(&format!("\n\n{table}\n")),
+        "docs/restarts.md must have\n{table}"
     );
 }
 
 #[test]
-fn restart_table_in_redis_docs_matches_the_tested_outcomes() {
-    for setup in [Setup::ThreeServers, Setup::FiveServers] {
-        for (name, events) in RESTARTS {
-            let cells = events.map(|event| describe(expected(setup, event)));
-            let row = format!("| {name} | {} |\n", cells.join(" | "));
-            assert!(page("stores/redis.md").contains(&row), "{row}");
+fn restarts_of_all_nodes_in_the_docs_match_the_tested_outcomes() {
+    for (sentence, outcome, events) in RESTARTS {
+        assert!(page("restarts.md").contains(sentence), "{sentence}");
+        for setup in [Setup::ThreeServers, Setup::FiveServers] {
+            for event in events {
+                assert_eq!(describe(expected(setup, *event)), outcome, "{event:?}");
+            }
         }
     }
 }
@@ -126,7 +134,7 @@ fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     for (setup, event, cell) in all_cells() {
         let has_row = ROWS.iter().any(|(_, setups)| setups.contains(&setup));
         let has_column = COLUMNS.iter().any(|(_, shown)| *shown == event)
-            || RESTARTS.iter().any(|(_, shown)| shown.contains(&event));
+            || RESTARTS.iter().any(|(_, _, shown)| shown.contains(&event));
         let is_safe = matches!(cell, Expected::Safe(..));
         assert!(has_row && (has_column || is_safe), "{setup:?} {event:?}");
     }

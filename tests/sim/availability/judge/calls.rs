@@ -177,8 +177,8 @@ impl Judge<'_> {
             return self
                 .each_node(|node| [self.outages(call, node), self.rivals(call, node)].concat());
         };
-        // stores/redis.md#new-and-restarted-nodes: can be attached if its key is on a majority with votes
-        // stores/redis.md#new-and-restarted-nodes: it is also enough that all nodes answer and have its key
+        // restarts.md#while-nodes-wait: can be attached if its key is on a majority with votes
+        // restarts.md#while-nodes-wait: it is also enough that all nodes answer and have its key
         let has_own_key = |node| {
             cause(&self.dialling(call.process, node), &call.period).is_none()
                 && self.key_ends(call, ticket, node) > call.period.end

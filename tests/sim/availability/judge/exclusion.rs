@@ -87,7 +87,7 @@ impl Judge<'_> {
             let first_dial = life.start..life.start + settings.handshake();
             let was_missed =
                 |node: &usize| cause(&self.dialling(process, *node), &first_dial).is_some();
-            // guarantees.md#redis-and-valkey: one may be unreachable instead
+            // internals/protocol.md#conditions-of-the-exceptions: one may be unreachable instead
             let is_new_set = old.len() <= usize::from(nodes >= 5);
             // guarantees.md#redis-and-valkey: all other nodes are down
             let wait = settings.short_wait().div_f64(1.0 + settings.clock_error());
