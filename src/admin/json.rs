@@ -1,14 +1,20 @@
 //! Serializers for fields whose JSON form differs from the derived one.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use serde::Serializer;
 use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
+use crate::api::jobs::done_mark::since_epoch;
 pub(super) use crate::proto::json::millis;
 
 pub(super) fn elapsed<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
     millis(&Some(*span), to)
+}
+
+/// Writes the milliseconds since 1970.
+pub(super) fn time<S: Serializer>(time: &Option<SystemTime>, to: S) -> Result<S::Ok, S::Error> {
+    time.map(since_epoch).serialize(to)
 }
 
 /// Writes `{"resource": "é", "resource_hex": "c3a9"}`. The first field is null if the bytes are not UTF-8.

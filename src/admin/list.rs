@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::scan::{LISTING, Limits, Scan};
+use super::scan::{LISTING, Limits, Scan, batches};
 use super::{ClientInfo, KeyState};
 use crate::api::broadcast::NodeReply;
 use crate::api::client::Client;
@@ -82,10 +82,9 @@ pub struct Listed {
     pub(super) left: Option<Duration>,
 }
 
-/// The maximum number of locks that one request reads, and the maximum total size of their names. Requests must be
-/// small, because extensions on the same connection wait behind them.
+/// The maximum number of locks that one request reads. Requests must be small, because extensions on the same
+/// connection wait behind them.
 const BATCH: usize = 128;
-const BATCH_BYTES: usize = 64 << 10;
 
 /// The listing of locks, for operators.
 impl Client {
@@ -184,7 +183,7 @@ impl Client {
         let nodes = &self.broadcaster();
         let until = nodes.now().after(limits.time);
         let mut states = Vec::with_capacity(names.len());
-        for batch in batches(names) {
+        for batch in batches(names, BATCH) {
             let key = |name: &Vec<u8>| key::lock_key(&self.core().settings().prefix, name);
             let admin_op = AdminOp::Read(batch.iter().map(key).collect());
             let answer = match nodes.now() < until {
@@ -209,21 +208,6 @@ fn key_states(reply: NodeReply, count: usize) -> Result<Vec<KeyState>, Fault> {
         AdminReply::Keys(keys) if keys.len() == count => Ok(keys),
         _ => Err(FaultKind::Protocol.into()),
     }
-}
-
-/// Splits `names` into requests. Each has at least one name.
-fn batches(mut names: &[Vec<u8>]) -> impl Iterator<Item = &[Vec<u8>]> {
-    std::iter::from_fn(move || {
-        let mut bytes = 0;
-        let fits = |name: &&Vec<u8>| {
-            bytes += name.len();
-            bytes <= BATCH_BYTES
-        };
-        let count = names.iter().take(BATCH).take_while(fits).count();
-        let batch;
-        (batch, names) = names.split_at_checked(count.max(1))?;
-        Some(batch)
-    })
 }
 
 /// Applies [`verdict::discount_restarted`] to the keys of each node.
@@ -268,13 +252,6 @@ fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
 mod tests {
     use super::*;
     use crate::api::verdict::tests::keys;
-
-    #[test]
-    fn batches_are_bounded_in_count_and_bytes() {
-        let names = [vec![vec![0; 8]; 130], vec![vec![0; 40 << 10]; 2]].concat();
-        let sizes: Vec<_> = batches(&names).map(<[_]>::len).collect();
-        assert_eq!(sizes, [128, 3, 1]);
-    }
 
     #[cfg(feature = "test-util")]
     #[tokio::test]

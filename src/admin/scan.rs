@@ -30,6 +30,9 @@ pub(super) const SAMPLE: Limits = Limits {
 /// The maximum total size of the names that are kept from one node.
 const MAX_BYTES: usize = 16 << 20;
 
+/// The maximum total size of the names that one request reads, because extensions on the same connection wait behind it.
+const BATCH_BYTES: usize = 64 << 10;
+
 #[derive(Clone, Copy)]
 pub(super) enum Scan {
     Locks,
@@ -105,5 +108,32 @@ impl Client {
             names: names.collect(),
             next,
         })
+    }
+}
+
+/// Splits `names` into requests of at most `most` names. Each has at least one name.
+pub(super) fn batches(mut names: &[Vec<u8>], most: usize) -> impl Iterator<Item = &[Vec<u8>]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |name: &&Vec<u8>| {
+            bytes += name.len();
+            bytes <= BATCH_BYTES
+        };
+        let count = names.iter().take(most).take_while(fits).count();
+        let batch;
+        (batch, names) = names.split_at_checked(count.max(1))?;
+        Some(batch)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_are_bounded_in_count_and_bytes() {
+        let names = [vec![vec![0; 8]; 130], vec![vec![0; 40 << 10]; 2]].concat();
+        let sizes: Vec<_> = batches(&names, 128).map(<[_]>::len).collect();
+        assert_eq!(sizes, [128, 3, 1]);
     }
 }

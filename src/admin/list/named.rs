@@ -2,8 +2,8 @@
 
 use futures::stream::{self, StreamExt};
 
-use super::{Listed, batches, discount_restarted, judge, key_states};
-use crate::admin::scan::SAMPLE;
+use super::{BATCH, Listed, discount_restarted, judge, key_states};
+use crate::admin::scan::{SAMPLE, batches};
 use crate::api::broadcast::{Broadcaster, ReplyWait};
 use crate::api::client::Client;
 use crate::config::check_resource;
@@ -29,7 +29,7 @@ impl Client {
                 return listing.locks;
             }
         }
-        let reads = Vec::from_iter(batches(&names).map(|batch| self.read_named(batch)));
+        let reads = Vec::from_iter(batches(&names, BATCH).map(|batch| self.read_named(batch)));
         stream::iter(reads).buffered(NAMED_BATCHES).concat().await
     }
 

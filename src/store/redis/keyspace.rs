@@ -120,9 +120,9 @@ impl Keyspace {
         let stored = |key: &[u8]| self.stored(key).unwrap_or_else(|| key.to_vec());
         let mut op = self.is_slot().then(|| op.clone())?;
         match &mut op {
-            Op::Admin(AdminOp::Read(keys) | AdminOp::CountLocks(keys)) => {
-                keys.iter_mut().for_each(|key| *key = stored(key))
-            }
+            Op::Admin(
+                AdminOp::Read(keys) | AdminOp::CountLocks(keys) | AdminOp::ReadMarks(keys),
+            ) => keys.iter_mut().for_each(|key| *key = stored(key)),
             Op::Admin(
                 AdminOp::List { start: key, .. }
                 | AdminOp::ListMarks { start: key, .. }
