@@ -18,6 +18,7 @@ use sha1_smol::Sha1;
 
 use crate::api::broadcast::{Broadcaster, ReplyWait, key_state};
 use crate::api::client::Client;
+use crate::api::jobs::done_mark::{DoneMark, system_time};
 use crate::api::jobs::last_run;
 use crate::api::refusal::refused;
 use crate::api::verdict;
@@ -119,6 +120,7 @@ impl Client {
         let keys = self.discount_restarted(keys).await;
         Ok(Status {
             last_run: last_run(&marks),
+            unfinished: DoneMark::latest(&marks).and_then(|mark| mark.unfinished.map(system_time)),
             waiting,
             ..self.status_from(resource, keys).await
         })
@@ -138,6 +140,7 @@ impl Client {
             readers: Vec::new(),
             waiters: Vec::new(),
             last_run: None,
+            unfinished: None,
             waiting: None,
             needed: self.broadcaster().quorum().needed(),
             fingerprint: self.fingerprint(),

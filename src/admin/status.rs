@@ -1,6 +1,6 @@
 //! The result of `Client::status`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::ClientInfo;
 use crate::api::jobs::LastRun;
@@ -41,6 +41,17 @@ pub struct Status {
     /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub last_run: Option<LastRun>,
+    /// A later tick of that job whose run has started, and has failed or is still going. A job with
+    /// [`mark_first`](crate::Job::mark_first) has none, because its tick is done once it starts.
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            rename = "unfinished_ms",
+            serialize_with = "super::json::time",
+            skip_serializing_if = "Option::is_none"
+        )
+    )]
+    pub unfinished: Option<SystemTime>,
     /// How many clients wait for the lock in the nodes' queue. A client counts once, however many of its callers wait.
     /// `None` if the client uses no queue, or if no quorum reported the number. Reading it on Redis
     /// needs `+zcard`.

@@ -17,6 +17,7 @@ fn each_lock_state_is_shown_in_one_line() {
         readers: Vec::new(),
         waiters: Vec::new(),
         last_run: None,
+        unfinished: None,
         waiting: None,
         exceeded_max_ttl: None,
         fingerprint: String::new(),
