@@ -10,6 +10,15 @@ use crate::api::verdict::{self, read_until_settled};
 use crate::config::check_resource;
 use crate::error::{AcquireError, ConfigError, Printable};
 use crate::proto::key;
+use crate::store::{Address, StoreKind};
+
+/// How much longer than its TTL a lease can last on etcd, which rounds it up to whole seconds and to at least two, and
+/// looks for expired leases twice a second.
+const ETCD_DELAY: Duration = Duration::from_secs(3);
+
+/// The same on ZooKeeper with ticks of up to 6 s. A session lasts for the TTL and a margin of 4 s, or for two ticks if
+/// that is longer, and ends only at a tick.
+const ZOOKEEPER_DELAY: Duration = Duration::from_secs(18);
 
 impl Client {
     /// For the command, which names the holder after a refusal. Like [`Client::status`], but it may return as soon as a
@@ -31,6 +40,19 @@ impl Client {
         Ok(self.status_from(resource, keys).await)
     }
 
+    /// For the command: how long after its holder's death a lock with the client's TTL can be acquired at the latest.
+    #[doc(hidden)]
+    pub fn takeover_time(&self) -> Result<Duration, ConfigError> {
+        let settings = self.core().settings();
+        let delay = match settings.store().map(Address::kind) {
+            Some(StoreKind::Etcd) => ETCD_DELAY,
+            Some(StoreKind::Zookeeper) => ZOOKEEPER_DELAY,
+            Some(StoreKind::Postgres) | None => Duration::ZERO,
+        };
+        let (timing, now) = (settings.timing(None)?, self.core().source().clock.now());
+        Ok(timing.gone(now).since(now) + delay + timing.node_timeout())
+    }
+
     /// Like [`Client::check_restart`], but reports each obstacle to `progress`, with the time until it ends.
     #[doc(hidden)]
     pub async fn check_restart_with(
@@ -45,6 +67,15 @@ impl Client {
     #[doc(hidden)]
     pub async fn check_with_grace_rule(&self, rule: impl Fn(Duration) -> Duration) -> Report {
         self.check_by_rule(rule).await
+    }
+}
+
+impl AcquireError {
+    /// For the command, which repeats calls: this error of the last call, for all calls together. They took `waited`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_repeats(self, waited: Duration) -> Self {
+        self.ended_by(None, waited)
     }
 }
 

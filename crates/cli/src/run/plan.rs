@@ -95,7 +95,7 @@ impl<'a> Plan<'a> {
             );
             return Err(Failure::new(exit::USAGE, text));
         }
-        let waits = Waits::of(args, &config);
+        let waits = Waits::of(args, &config, client.takeover_time()?);
         let lock = waits.apply(lock);
         Ok(Plan {
             args,

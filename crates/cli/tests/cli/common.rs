@@ -291,3 +291,9 @@ pub fn await_turn(pid: u32) {
 pub fn times() -> usize {
     pick(1, 20)
 }
+
+/// A daily schedule in UTC whose latest tick was this many minutes ago.
+pub fn daily_schedule_since(minutes: i64) -> String {
+    let tick = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() - 60 * minutes);
+    tick.expect("a time").strftime("%-M %-H * * *").to_string()
+}

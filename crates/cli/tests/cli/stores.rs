@@ -1,6 +1,7 @@
 //! The cases of `run` and `status` that depend on the store, on each store.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -27,11 +28,15 @@ impl Store {
     }
 
     fn start(&self, wait: &str, words: &[&str]) -> Running {
+        Running::start(self.command(wait, words))
+    }
+
+    fn command(&self, wait: &str, words: &[&str]) -> Command {
         let mut command = command(self.dir.path(), words);
         command.env("QUORUMLOCK_NODES", &self.url);
         command.env("QUORUMLOCK_NODE_TIMEOUT", "2s");
         command.env("QUORUMLOCK_WAIT", wait);
-        Running::start(command)
+        command
     }
 
     /// Starts a job that fails once [`Store::end_jobs`] is called.
@@ -87,6 +92,46 @@ fn scheduled_calls_succeed_only_if_their_tick_runs(store: &Store) {
     }
 }
 
+/// A scheduler retries a run that was killed long after its tick. The dead run's lock outlasts four waits.
+fn late_retry_outwaits_a_dead_holder(store: &Store) {
+    let schedule = daily_schedule_since(20);
+    let call = |wait, script| {
+        let flags = ["run", "--time-zone=UTC", "--schedule", &schedule];
+        store.start(
+            wait,
+            &[&flags[..], &["killed", "sh", "-c", script]].concat(),
+        )
+    };
+    let runner = call("30s", "touch doomed; exec sleep 60");
+    assert!(eventually(LIMIT, || store
+        .dir
+        .path()
+        .join("doomed")
+        .exists()));
+    runner.signal(libc::SIGKILL);
+    let done = call("1s", "echo ran").finish();
+    assert_eq!((done.code(), &*done.out, &*done.err), (0, "ran\n", ""));
+}
+
+/// A watcher learns of the end of a run from a notification. Its next read would otherwise come after 100 s.
+fn watcher_sees_a_run_end(store: &Store) {
+    let seen = store.dir.path().join("seen");
+    let mut watch = store.command("30s", &["watch", "led"]);
+    watch.envs([("QUORUMLOCK_TTL", "5m"), ("QUORUMLOCK_MAX_TTL", "5m")]);
+    watch.stdout(fs::File::create(&seen).expect("a file"));
+    let _watcher = Running::start(watch);
+    let script = "until grep -q web-3 seen; do sleep 0.02; done";
+    let mut run = store.command("30s", &["run", "--label=web-3", "led", "-c", script]);
+    run.envs([("QUORUMLOCK_TTL", "5m"), ("QUORUMLOCK_MAX_TTL", "5m")]);
+    assert_eq!(Running::start(run).finish().code(), 0);
+    let is_last = |text: String| {
+        text.lines()
+            .last()
+            .is_some_and(|line| line.contains("nobody"))
+    };
+    assert!(eventually(LIMIT, || fs::read_to_string(&seen).is_ok_and(is_last)));
+}
+
 fn max_hold_ends_a_hung_job(store: &Store) {
     let done = store.run("30s", "--max-hold 5s hung", "exec sleep 60");
     let done = done.finish();
@@ -112,6 +157,8 @@ fn assert_all(store: &Store) {
     status_finds_a_semaphores_permits(store);
     std::thread::scope(|scope| {
         scope.spawn(|| max_hold_ends_a_hung_job(store));
+        scope.spawn(|| late_retry_outwaits_a_dead_holder(store));
+        scope.spawn(|| watcher_sees_a_run_end(store));
         scheduled_calls_succeed_only_if_their_tick_runs(store);
     });
 }
