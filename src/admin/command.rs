@@ -53,6 +53,15 @@ impl Client {
         Ok(timing.gone(now).since(now) + delay + timing.node_timeout())
     }
 
+    /// For the command: whether a release also deletes the lock's label, and notifies the lock's watchers. On Redis and
+    /// PostgreSQL, only [`Label::remove`](super::Label::remove) notifies them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn release_removes_label(&self) -> bool {
+        let store = self.core().settings().store().map(Address::kind);
+        matches!(store, Some(StoreKind::Etcd | StoreKind::Zookeeper))
+    }
+
     /// Like [`Client::check_restart`], but reports each obstacle to `progress`, with the time until it ends.
     #[doc(hidden)]
     pub async fn check_restart_with(

@@ -26,6 +26,7 @@ mod procedures;
 mod pty;
 mod recommended;
 mod release;
+mod round_trips;
 mod schedules;
 mod screen;
 mod sentinel;
