@@ -12,8 +12,16 @@ use super::core::Core;
 use crate::clock::Instant;
 use crate::error::{AcquireError, Attempt, Vote, WaitLimit};
 use crate::proto::FaultKind;
-use crate::quorum::Retry;
 use crate::quorum::backoff::TimeoutBackoff;
+use crate::quorum::{Jitter, Retry};
+
+/// The pauses of a timer or campaign, which never gives up. The engine waits through outages itself, so these pauses
+/// follow refusals such as a wrong password. In the end, 1,000 clients together make about 70 attempts a second.
+pub(super) const STANDING_RETRY: Retry = Retry::doubling(
+    Duration::from_millis(250),
+    Duration::from_secs(30),
+    Jitter::Full,
+);
 
 /// The state of a call between its attempts.
 pub(crate) struct Retries<'a> {

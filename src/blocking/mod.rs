@@ -56,6 +56,6 @@ mod wait;
 pub use client::Client;
 pub use fail_open::FailOpen;
 pub use guard::Guard;
-pub use jobs::{Job, Leader, Watcher};
+pub use jobs::{Campaign, Job, Leader, Watcher};
 pub use lock::Lock;
 pub use wait::{wait, wait_for};

@@ -26,8 +26,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The initial time. It is not zero, so that earlier instants can be represented.
-    pub(super) const START: Instant = Instant::from_nanos(1_000_000_000);
+    pub(super) const START: Instant = Instant::TEST_START;
 
     /// Creates a clock that only [`Clock::advance`] moves.
     ///

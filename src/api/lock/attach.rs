@@ -9,6 +9,7 @@ use tokio::sync::{OnceCell, oneshot};
 
 use super::Lock;
 use crate::api::core::Core;
+use crate::api::drain::Work;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::api::retries::Retries;
@@ -31,7 +32,10 @@ impl Lock {
             secret.is_verified = *verified
                 .get_or_try_init(|| record::verify(core, ticket))
                 .await?;
-            self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
+            let work = Work::Unguarded(self.resource().into());
+            let running = core.own_gate().admit(work)?;
+            let guard = self.claim(Wait::For(Duration::ZERO), Some(&secret)).await?;
+            Ok(guard.admitted_as(running))
         };
         let retries = Retries::new(core, core.settings().retry, self.wait_limit());
         retries.for_lease(ticket.ttl, attempt).await
