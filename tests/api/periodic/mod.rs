@@ -1,4 +1,4 @@
-//! The README's periodic work, on three instances whose timers are offset.
+//! The periodic work of examples/refresh.md, on three instances whose timers are offset.
 
 mod refresh;
 
@@ -31,9 +31,9 @@ async fn runs_in_a_period(instances: &[Client; 3]) -> u32 {
 }
 
 #[test]
-fn readme_shows_the_tested_code() {
+fn page_shows_the_tested_code() {
     let (_, code) = include_str!("refresh.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../README.md").contains(code));
+    assert!(include_str!("../../../examples/refresh.md").contains(code));
 }
 
 #[tokio::test(start_paused = true)]

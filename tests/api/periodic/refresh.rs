@@ -1,4 +1,4 @@
-//! The README's example of failing open.
+//! The code of examples/refresh.md.
 
 /// Every instance calls this once a minute. One of them does the work, and in an outage all do.
 pub async fn refresh(
