@@ -181,7 +181,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # A retried pod counts for the same scheduled time.
+      # A retried pod counts for the same scheduled time, and waits two minutes or more for the old pod's lock. If you
+      # raise terminationGracePeriodSeconds above that, raise the setting `wait` to a quarter of it.
       backoffLimit: 2
       template:
         spec:
