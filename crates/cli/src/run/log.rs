@@ -1,4 +1,4 @@
-//! Shows the library's log: all of it with `--verbose`, and otherwise only its first warning of a fast clock.
+//! Shows the library's log: all of it with `--verbose`, and otherwise only the first warnings of dangers to the lock.
 
 use std::fmt::Debug;
 use std::sync::Once;
@@ -17,49 +17,58 @@ pub(super) fn start(args: &Run, out: Out) {
         .with_writer(|| Lines)
         .with_ansi(false)
         .with_target(false);
-    let drift = DriftWarning {
+    let dangers = Dangers {
         out,
-        once: Once::new(),
+        drift: Once::new(),
+        eviction: Once::new(),
     };
     tracing_subscriber::registry()
         .with((args.verbose && !out.json).then_some(lines))
-        .with((!args.quiet).then_some(drift))
+        .with((!args.quiet).then_some(dangers))
         .with(LevelFilter::INFO)
         .init();
 }
 
-/// Reports steady drift, because only the operator can raise `drift.factor`. Cron mails every line, so this ignores a
-/// single step, which the lease absorbs, and a slow clock, which only keeps keys longer.
-struct DriftWarning {
+/// Reports what can give a lock two holders until the operator acts: steady drift, and the eviction of held locks. Cron
+/// mails every line, so this ignores a single step of a clock, which the lease absorbs, and a slow clock, which only
+/// keeps keys longer.
+struct Dangers {
     out: Out,
-    once: Once,
+    drift: Once,
+    eviction: Once,
 }
 
-impl<S: Subscriber> Layer<S> for DriftWarning {
+impl<S: Subscriber> Layer<S> for Dangers {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut drift = Drift::default();
-        event.record(&mut drift);
-        if drift.ppm > 0 {
-            let (node, percent) = (drift.node, drift.ppm as f64 / 1e4);
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        if let Some(policy) = fields.policy {
+            let text = format!("{} has {policy}: {}", fields.node, fields.message);
+            self.eviction.call_once(|| self.out.report("warning", text));
+        } else if fields.ppm > 0 {
+            let (node, percent) = (fields.node, fields.ppm as f64 / 1e4);
             let text = format!(
                 "the clock of {node} runs at least {percent:.2}% faster than this machine's, which is over half of \
                  drift.factor; drift beyond that factor can let a command outlive its lock, so run \
                  `quorumlock check --drift` here"
             );
-            self.once.call_once(|| self.out.report("warning", text));
+            self.drift.call_once(|| self.out.report("warning", text));
         }
     }
 }
 
-/// The fields of the library's warning of steady drift. In any other event, `ppm` stays zero.
+/// The fields of the library's two warnings. In any other event, `ppm` stays zero and `policy` stays `None`.
 #[derive(Default)]
-struct Drift {
+struct Fields {
     node: String,
+    message: String,
+    /// The node's `maxmemory-policy`.
+    policy: Option<String>,
     /// The rate in parts per million, which is negative for a slow clock.
     ppm: i64,
 }
 
-impl Visit for Drift {
+impl Visit for Fields {
     fn record_i64(&mut self, field: &Field, value: i64) {
         if field.name() == "drift_ppm" {
             self.ppm = value;
@@ -67,8 +76,11 @@ impl Visit for Drift {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        if field.name() == "node" {
-            self.node = format!("{value:?}");
+        match field.name() {
+            "node" => self.node = format!("{value:?}"),
+            "message" => self.message = format!("{value:?}"),
+            "policy" => self.policy = Some(format!("{value:?}")),
+            _ => {}
         }
     }
 }

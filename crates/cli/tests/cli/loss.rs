@@ -1,5 +1,7 @@
 //! The lock is lost while the child runs. No process of the job may outlive the lock's validity.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use crate::common::*;
@@ -106,6 +108,115 @@ fn ended_job_is_told_what_limits_its_lease() {
             assert!(done.err.contains(advice), "{done:?}");
         }
     }
+}
+
+/// Starts a job that runs until it is stopped, lets `trouble` happen, and returns the messages of `run`.
+fn messages_after(dir: &Path, mut run: Command, trouble: impl FnOnce()) -> Vec<String> {
+    run.args(["run", "--ttl=4s", "job", "-c", "touch up; exec sleep 60"]);
+    let run = Running::start(run);
+    assert!(eventually(LIMIT, || dir.join("up").exists()));
+    trouble();
+    let done = run.finish();
+    assert_eq!(done.code(), 76, "{done:?}");
+    done.err.lines().map(str::to_owned).collect()
+}
+
+/// Asserts that one message says that the job was stopped, with these `words`, and that none advises a longer TTL.
+#[track_caller]
+fn assert_stopped_for(messages: &[String], words: &str) {
+    let outcome = "stopped the job, because lock \"job\" was lost: ";
+    let explains = |line: &String| line.contains(outcome) && line.contains(words);
+    assert!(messages.iter().any(explains), "{messages:#?}");
+    assert!(!messages.concat().contains("--ttl"), "{messages:#?}");
+}
+
+#[test]
+fn changed_password_is_named_as_the_cause() {
+    let site = Site::start(1);
+    let messages = messages_after(site.dir.path(), site.command(&[]), || {
+        let mut probe = site.cluster[0].probe();
+        probe.command(&["CONFIG", "SET", "requirepass", "new"]);
+        probe.command(&["CLIENT", "KILL", "TYPE", "normal"]);
+        probe.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+    });
+    assert_stopped_for(&messages, "correct the credentials");
+    assert_eq!(messages.len(), 2, "TERM, and the cause: {messages:#?}");
+}
+
+#[test]
+fn forced_release_is_named_as_the_cause() {
+    let site = Site::start(1);
+    let release = || assert_eq!(site.run(&["release", "--force", "job"]).code(), 0);
+    let messages = messages_after(site.dir.path(), site.command(&[]), release);
+    assert_stopped_for(&messages, "released by force");
+}
+
+#[test]
+fn full_pool_is_named_as_the_cause() {
+    let (server, dir) = (Postgres::start(), tempfile::tempdir().expect("a directory"));
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let pooler = PgBouncer::start(&server, "transaction", 1);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let url = pooler.url();
+    let messages = messages_after(dir.path(), command(dir.path(), &["--node", &url]), || {
+        // An open transaction keeps the pool's only connection.
+        runtime.block_on(async {
+            let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+            let (client, connection) = connected.expect("a connection");
+            tokio::spawn(connection);
+            client.batch_execute("BEGIN").await.expect("a transaction");
+            tokio::spawn(async move {
+                let _client = client;
+                std::future::pending::<()>().await
+            });
+        });
+    });
+    assert_stopped_for(&messages, "a pool of their own");
+}
+
+/// The key vanishes just before the job ends, so only the release notices that.
+#[test]
+fn loss_after_the_job_names_the_jobs_status() {
+    let site = Site::start(1);
+    let script = format!(
+        "{} release --force job; exit 3",
+        env!("CARGO_BIN_EXE_quorumlock")
+    );
+    let mut run = site.command(&["run", "job", "-c", &script]);
+    run.envs([
+        ("QUORUMLOCK_TTL", "60s"),
+        ("QUORUMLOCK_MAX_TTL", "60s"),
+        ("QUORUMLOCK_EXTEND_EVERY", "20s"),
+    ]);
+    let done = Running::start(run).finish();
+    assert_eq!(done.code(), 76, "{done:?}");
+    assert!(
+        done.err.contains("the job has ended with status 3, but"),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn eviction_of_held_locks_is_warned_of() {
+    let site = Site::start(1);
+    let run = |flags: &[&str]| {
+        site.spawn_patient(&[&["run"], flags, &["job", "true"]].concat())
+            .finish()
+    };
+    let mut probe = site.cluster[0].probe();
+    probe.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
+    probe.command(&["CONFIG", "SET", "maxmemory", "4mb"]);
+    assert_eq!(run(&[]).err, "");
+    for page in 0..40 {
+        probe.set_raw(format!("page:{page}"), "x".repeat(200_000), Some(LIMIT));
+    }
+    probe.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    let warned = run(&[]);
+    assert!(
+        warned.code() == 0 && warned.err.contains("has volatile-ttl: "),
+        "{warned:?}"
+    );
+    assert_eq!(run(&["--quiet"]).err, "");
 }
 
 /// The outage begins shortly before a guard of the library would make its first extension.
