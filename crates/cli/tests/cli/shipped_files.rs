@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use saphyr::{LoadableYamlNode, Yaml};
 use support::Server;
+use support::yaml::{LoadableYamlNode, Yaml};
 
 use crate::common::*;
 
