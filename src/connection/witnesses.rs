@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::proto::topology::{CONFIRMED_FOR, SentinelReport};
 use crate::proto::{
-    Cause, Fault, FaultKind, HostPort, Locator, Source, WitnessReply, WitnessState,
+    Cause, Fault, FaultKind, HostPort, Locator, NodeIdentity, Source, WitnessReply, WitnessState,
 };
 use crate::quorum::eligibility::SentinelReports;
 
@@ -267,14 +267,16 @@ impl Witnesses {
         why.at(Source::Witnesses(telling))
     }
 
-    /// Records the `marker` that the chosen server has reported. A changed marker means a new primary or a data loss,
-    /// and starts the switchover, during which no extension counts.
+    /// Records the marker that the chosen server has reported. A changed marker means a new primary or a data loss,
+    /// unless it has only replaced an evicted one. It starts the switchover, during which no extension counts.
     ///
     /// The first marker does not start a switchover. A client that never knew the previous primary holds no lease from
     /// it, so none of its extensions could count early (P7).
-    pub(super) fn on_identity(&mut self, marker: &Arc<str>, now: Instant) {
-        let previous = self.marker.replace(Arc::clone(marker));
-        if previous.is_some_and(|previous| previous != *marker) {
+    pub(super) fn on_identity(&mut self, identity: &NodeIdentity, now: Instant) {
+        let previous = self.marker.replace(Arc::clone(&identity.marker));
+        if previous.is_some_and(|previous| previous != identity.marker)
+            && !identity.has_only_evicted
+        {
             self.switchover_until = now.after(self.switchover);
         }
     }

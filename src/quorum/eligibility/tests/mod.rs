@@ -50,8 +50,17 @@ fn sentinels(tenure_secs: u64, failovers: u64) -> Location {
     Location::Service("db:1".into(), reports)
 }
 
+/// A new client that excuses no eviction.
+fn observer(location: &Location, expects_marker: bool) -> Observer {
+    Observer {
+        expects_marker,
+        location: location.clone(),
+        ..Observer::default()
+    }
+}
+
 fn decision(facts: &Facts, location: &Location) -> Decision {
-    match decide(facts, location, false) {
+    match decide(facts, &observer(location, false)) {
         Eligibility::Primary(decision) => decision,
         Eligibility::Replica => panic!("a replica"),
     }
@@ -106,7 +115,8 @@ fn freshly_deployed_server_is_treated_as_new() {
 
 #[test]
 fn vanished_restart_marker_is_treated_as_data_loss_just_now() {
-    let Eligibility::Primary(decision) = decide(&primary(900), &sentinels(800, 0), true) else {
+    let observer = observer(&sentinels(800, 0), true);
+    let Eligibility::Primary(decision) = decide(&primary(900), &observer) else {
         panic!("a primary");
     };
     assert_eq!(

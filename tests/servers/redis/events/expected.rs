@@ -98,9 +98,6 @@ pub(super) fn expected_idle_try(setup: Setup, event: Event) -> IdleTry {
     match (setup, event) {
         // No server is left.
         (OneServer, Crash) => IdleTry::Refused,
-        // Behind Sentinel, a missing marker always counts as a loss of data. No other client shares the evicted marker,
-        // so its wait begins with this try.
-        (Sentinel, CacheTurnover) => IdleTry::Refused,
         _ => IdleTry::Served,
     }
 }

@@ -100,6 +100,19 @@ fn new_client_is_refused_on_sentinel() {
     new_client_is_refused(service.url(), &service.servers);
 }
 
+/// A client with the primary's own address takes the flushed server for a new one, and says so in the marker.
+#[test]
+fn marker_of_a_plain_client_does_not_make_a_flushed_primary_new() {
+    let service = SentinelService::start(&Server::builder(), NEVER);
+    let urls = [service.url()];
+    let _guard = block_on(client(&urls).lock("job").wait(60_000 * MS).acquire()).unwrap();
+    flush(&service.servers);
+    let plain = client(&[service.servers[0].url()]);
+    drop(block_on(plain.lock("unrelated").acquire()).unwrap());
+    let error = block_on(client(&urls).lock("job").try_acquire()).unwrap_err();
+    assert!(error.to_string().contains("restart_guard"), "{error}");
+}
+
 #[test]
 fn new_client_is_refused_on_a_cluster() {
     let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);

@@ -9,6 +9,8 @@ use support::helpers::{MS, block_on, key, open, patient, take};
 use support::nodes::{Said, said};
 use support::{Cluster, Proxy, Server, encode, eventually, replicate, turn_over};
 
+mod witnesses;
+
 const MARKER: &str = "quorumlock:since";
 const ORIGIN: &str = "quorumlock:*:origin";
 
@@ -52,6 +54,14 @@ fn assert_waits(client: &Client, case: &str) {
 
 fn run(server: &Server, command: &[&str]) {
     assert_eq!(server.patient_probe().command(command).error(), None);
+}
+
+/// Flushes database 1, in which some tests keep their locks.
+fn flush_own_database(server: &Server) {
+    let mut probe = server.patient_probe();
+    for command in [&["SELECT", "1"][..], &["FLUSHDB"]] {
+        assert_eq!(probe.command(command).error(), None);
+    }
 }
 
 /// Makes `server` a replica of another server, and promotes it.
@@ -167,6 +177,41 @@ fn evicted_origin_of_a_promoted_cache_costs_no_try() {
     });
 }
 
+/// A flush of the locks' own database would leave the cache full, but would have removed the marker too. For the same
+/// reason it does not matter whether the cache is still full.
+#[test]
+fn evicted_origin_in_the_locks_own_database_costs_no_try() {
+    side_by_side(["9mb", "90mb"], |limit| {
+        let caches = caches(1);
+        let cache = &caches[0];
+        promote(cache);
+        let config = || defaults(vec![format!("{}/1", cache.url())]);
+        drop(running(config()));
+        let mut locks = cache.patient_probe();
+        locks.command(&["SELECT", "1"]);
+        let marker = locks.get(MARKER).unwrap();
+        // The marker is set again, as it would have stayed if a busy client had been reading it.
+        turn_over([cache], ORIGIN, &[]);
+        run(cache, &["CONFIG", "SET", "maxmemory", limit]);
+        locks.command(&[b"SET".as_slice(), MARKER.as_bytes(), &marker]);
+        try_once(&open(config())).unwrap();
+        assert_eq!(locks.get(MARKER), Some(marker));
+    });
+}
+
+/// The caches stay full, so only the number of keys in the locks' database shows that the flush may be recent.
+#[test]
+fn new_process_waits_for_a_flush_of_the_locks_own_database() {
+    let caches = Cluster::with(3, |_, server| server.cache().untouched());
+    let urls = || caches.iter().map(|cache| format!("{}/1", cache.url()));
+    turn_over(caches.iter(), MARKER, &[]);
+    drop(running(patient(urls(), SHORT_TTL)));
+    // The third cache then shows a new process that the set is not new.
+    sleep(OLD_AGE);
+    caches.iter().take(2).for_each(flush_own_database);
+    assert_waits(&open(patient(urls(), SHORT_TTL)), "FLUSHDB");
+}
+
 /// From version 7.4 on, Redis frees the keys of a flush in the background, as it does a large object after `UNLINK`.
 /// The locks have a database of their own, whose flush would leave the cache's memory full.
 #[test]
@@ -183,10 +228,7 @@ fn lazy_free_costs_no_try_but_a_flush_of_the_locks_database_does() {
     try_once(&client).unwrap();
 
     turn_over([cache], MARKER, &[]);
-    let mut probe = cache.patient_probe();
-    for command in [&["SELECT", "1"][..], &["FLUSHDB"]] {
-        assert_eq!(probe.command(command).error(), None);
-    }
+    flush_own_database(cache);
     assert_waits(&client, "FLUSHDB");
 }
 
