@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::id::LockId;
 use super::outbox::Outbox;
-use crate::proto::queue::{ClientId, all_clients_channel, client_channel, client_id};
+use crate::proto::queue::{ClientId, all_clients_channel, client_channel};
 use crate::proto::{Op, OwnerToken};
 use crate::quorum::{NodeSet, Quorum};
 
@@ -39,7 +39,7 @@ impl Inbox {
         outbox: &mut Outbox,
     ) -> bool {
         if self.address.is_none()
-            && let Some(client) = random().map(|token| client_id(token.tail()))
+            && let Some(client) = random().map(|token| token.tail())
         {
             let own: Arc<[u8]> = client_channel(&self.prefix, client).into();
             for key in [Arc::clone(&own), all_clients_channel(&self.prefix).into()] {

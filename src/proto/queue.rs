@@ -20,14 +20,8 @@ pub(crate) const PEEK_INTERVAL: Duration = Duration::from_secs(1);
 /// died, and a caller with a shorter wait would spend most of it behind them.
 pub(crate) const MIN_WAIT_TO_YIELD: Duration = Duration::from_secs(1);
 
-/// Identifies a client in queues. It is random except for the prefix that [`client_id`] sets.
+/// Identifies a client in queues. It is random.
 pub(crate) type ClientId = u64;
-
-/// Makes a client id from a random number. The id starts with the digits `7e1a`, because the Redis scripts of 0.1.14
-/// read the length of a turn only from the ranks of such clients.
-pub(crate) fn client_id(random: u64) -> ClientId {
-    0x7e1a << 48 | random >> 16
-}
 
 /// Computes a rank, the sort key of a client in a lock's queue. It is twice the time at which the wait began, in
 /// microseconds by the nodes' clocks, plus one for a reader.
