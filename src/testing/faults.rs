@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::data::{Data, Entry, Millis, Value};
 use super::name::MachineId;
 use super::network::{Direction, Item, Path};
+use super::redis::Cache;
 use super::redis::ConnId;
 use super::server::{ClientId, Server};
 use crate::clock::Instant;
@@ -94,6 +95,7 @@ impl Server {
         self.redis.run_id = format!("{:016x}", self.rng.draw());
         self.redis.scripts.clear();
         self.redis.has_run.clear();
+        self.redis.cache = self.redis.cache.map(|_| Cache::default());
         self.redis.started_at = self.redis.wall_clock.at(now) / 1_000_000_000;
         self.busy_until = now;
     }
@@ -116,7 +118,10 @@ impl Server {
 
     fn replace_data(&mut self, data: Data, command: &'static str, now: Instant) {
         self.fault(now);
-        self.redis.has_run.insert(command);
+        *self.redis.has_run.entry(command).or_default() += 1;
+        if let Some(cache) = &mut self.redis.cache {
+            cache.is_full = false;
+        }
         self.redis.data = data;
         self.lost_data = true;
     }

@@ -11,6 +11,7 @@ use crate::clock::Instant;
 use crate::proto::key;
 use crate::proto::side_keys::queue_key;
 use crate::testing::data::Value;
+use crate::testing::redis::{Cache, Redis};
 
 impl World {
     /// A handle for injecting faults into a server.
@@ -59,6 +60,31 @@ impl Server {
     pub fn copy_data_of(&self, other: &Server) {
         let data = other.act("", |server, _| server.redis.data.clone());
         self.act("has another's data", |server, now| server.copy(data, now));
+    }
+
+    /// Makes the server an application's cache with the policy `allkeys-lru`, which has not evicted anything yet.
+    pub fn make_cache(&self) {
+        self.act("is a cache", |server, _| {
+            server.redis.cache = Some(Cache::default())
+        });
+    }
+
+    /// Fills the cache until it has evicted an entry of the application, and every key without an expiry whose name
+    /// ends with `ending`. Held locks have an expiry, and stay.
+    pub fn turn_over(&self, ending: &str) {
+        self.act("evicts keys", |server, now| {
+            server.run(now);
+            let now = server.redis.look_at_clock(now);
+            let Redis { data, cache, .. } = &mut server.redis;
+            let keys = data
+                .unexpired(now)
+                .filter(|(key, entry)| entry.expires.is_none() && key.ends_with(ending.as_bytes()));
+            let victims = Vec::from_iter(keys.map(|(key, _)| key.clone()));
+            victims.iter().for_each(|key| data.put(key, None));
+            let cache = cache.get_or_insert_default();
+            cache.is_full = true;
+            cache.evicted_keys += 1 + victims.len() as u64;
+        });
     }
 
     /// Sets how new connections fare from now on.
