@@ -12,6 +12,9 @@ use crate::scenario::Scenario::{self, Free, Hung, Pausing, Processes, Single, Sl
 /// A scenario, and the key of one of its figures.
 type Case = (Scenario, &'static str);
 
+/// The scenario in which a given number of tasks take free locks.
+type Tasked = fn(usize) -> Scenario;
+
 const SIZES: &str = "1 task | 64 tasks | 1,000 tasks";
 
 /// With fewer rounds, a quartile coincides with the median, and the ratio looks more certain than it is.
@@ -32,14 +35,15 @@ impl Report {
     }
 
     pub fn print(&self, contenders: &[Contender]) {
-        header("pairs a second", SIZES);
-        for Contender { name, .. } in contenders {
-            let cells = [1, 64, 1_000].map(|tasks| self.cell((Free(tasks), "rate"), name));
-            println!("| {name} | {} |", cells.join(" | "));
+        for (nodes, scenario) in [("five nodes", Free as Tasked), ("one node", Single)] {
+            header(&format!("{nodes}: pairs a second"), SIZES);
+            for Contender { name, .. } in contenders {
+                let cells = [1, 64, 1_000].map(|tasks| self.cell((scenario(tasks), "rate"), name));
+                println!("| {name} | {} |", cells.join(" | "));
+            }
+            self.print_ratios(scenario, contenders, RSLOCK);
+            self.print_ratios(scenario, &contenders[..1], RELEASED);
         }
-
-        self.print_ratios(contenders, RSLOCK);
-        self.print_ratios(&contenders[..1], RELEASED);
         self.print_profile(contenders);
 
         let columns = [
@@ -59,15 +63,15 @@ impl Report {
             println!("| {} | {} |", contender.name, cells.join(" | "));
         }
 
-        self.print_other_workloads(contenders);
+        self.print_pausing_holders(contenders);
         self.print_best_peers(contenders);
     }
 
-    fn print_ratios(&self, contenders: &[Contender], other: &'static str) {
+    fn print_ratios(&self, scenario: Tasked, contenders: &[Contender], other: &'static str) {
         header(&format!("relative to {other} (quartiles)"), SIZES);
         for Contender { name, .. } in contenders {
             let cells = [1, 64, 1_000].map(|tasks| {
-                let case = (Free(tasks), "rate");
+                let case = (scenario(tasks), "rate");
                 match self.ratios(case, name, other) {
                     [_, ratio, _] if ratio.is_nan() || *name == other => "–".to_owned(),
                     [_, ratio, _] if self.values(case, name).len() < ROUNDS_FOR_QUARTILES => {
@@ -97,27 +101,21 @@ impl Report {
         }
     }
 
-    fn print_other_workloads(&self, contenders: &[Contender]) {
+    fn print_pausing_holders(&self, contenders: &[Contender]) {
         let measured = contenders
             .iter()
-            .filter(|contender| Single.rounds(contender) > 0);
+            .filter(|contender| Pausing.rounds(contender) > 0);
         let names = Vec::from_iter(measured.map(|contender| contender.name));
         header(
             "workload",
             &format!("{} | quorumlock relative to rslock", names.join(" | ")),
         );
-        for (title, case) in [
-            ("1 task on a single node: pairs a second", (Single, "rate")),
-            (
-                "8 processes that hold for 10 ms and pause for 30 ms: grants a second",
-                (Pausing, "holds"),
-            ),
-        ] {
-            let [_, ratio, _] = self.ratios(case, ALL[0].name, RSLOCK);
-            if !ratio.is_nan() {
-                let cells = Vec::from_iter(names.iter().map(|&name| self.cell(case, name)));
-                println!("| {title} | {} | {ratio:.2} |", cells.join(" | "));
-            }
+        let title = "8 processes that hold for 10 ms and pause for 30 ms: grants a second";
+        let case = (Pausing, "holds");
+        let [_, ratio, _] = self.ratios(case, ALL[0].name, RSLOCK);
+        if !ratio.is_nan() {
+            let cells = Vec::from_iter(names.iter().map(|&name| self.cell(case, name)));
+            println!("| {title} | {} | {ratio:.2} |", cells.join(" | "));
         }
     }
 

@@ -16,8 +16,8 @@ use crate::process::{Answer, Job, Order, Worker, now};
 pub enum Scenario {
     /// This many tasks acquire and release new names.
     Free(usize),
-    /// One task acquires and releases new names on a single node.
-    Single,
+    /// The same on a single node.
+    Single(usize),
     /// The tasks of one process compete for one lock.
     Tasks,
     /// Processes with one task each compete for one lock.
@@ -30,11 +30,13 @@ pub enum Scenario {
     Hung,
 }
 
-pub const SCENARIOS: [(&str, Scenario); 9] = [
+pub const SCENARIOS: [(&str, Scenario); 11] = [
     ("1", Scenario::Free(1)),
     ("64", Scenario::Free(64)),
     ("1000", Scenario::Free(1_000)),
-    ("single", Scenario::Single),
+    ("single-1", Scenario::Single(1)),
+    ("single-64", Scenario::Single(64)),
+    ("single-1000", Scenario::Single(1_000)),
     ("tasks", Scenario::Tasks),
     ("processes", Scenario::Processes),
     ("pausing", Scenario::Pausing),
@@ -79,13 +81,13 @@ impl Scenario {
         let is_python = contender.language == Language::Python;
         let rounds = match self {
             // Its tasks are threads.
-            Self::Free(1_000) if is_python => 0,
+            Self::Free(1_000) | Self::Single(1_000) if is_python => 0,
             // Here the libraries differ by less than the noise between two rounds.
-            Self::Free(1 | 64) if !is_python => 21,
-            Self::Free(_) => 3,
+            Self::Free(1 | 64) | Self::Single(_) if !is_python => 21,
+            Self::Free(_) | Self::Single(_) => 3,
             _ if [PLAIN, BARE].contains(&contender.name) => 0,
             // A round is short, or has only about a hundred grants.
-            Self::Single if !is_python => 21,
+            Self::Slow | Self::Hung if !contender.is_peer() => 21,
             Self::Pausing if !is_python => 7,
             _ => 3,
         };
@@ -97,10 +99,10 @@ impl Scenario {
         let mut urls = servers.urls();
         match self {
             Self::Free(tasks) => pairs(start(contender, &urls, tasks)?.0, tasks, servers),
-            Self::Single => {
+            Self::Single(tasks) => {
                 // On one of the five servers, the client would find the records of clients with another node list.
                 let server = Cluster::start(1);
-                pairs(start(contender, &server.urls(), 1)?.0, 1, &server)
+                pairs(start(contender, &server.urls(), tasks)?.0, tasks, &server)
             }
             Self::Tasks => compete(contender, &urls, 1, TIGHT_LOOP),
             Self::Processes => compete(contender, &urls, RIVALS, TIGHT_LOOP),
