@@ -8,11 +8,10 @@
 //! rounds.rs    contenders in shuffled rounds, and the medians of their figures
 //! measure.rs   CPU time and memory of this process, and the work of the nodes
 //! table.rs     Markdown
-//! chart        SVG, shared with the simulation's plots
+//! chart.rs     SVG, shared with the simulation's plots
 //! ```
 
 pub mod bare;
-#[path = "../../tests/sim/plots/chart.rs"]
 pub mod chart;
 pub mod library;
 pub mod measure;

@@ -3,6 +3,7 @@
 //! The worlds have fixed seeds, so the plots are the same on every machine. A change that alters them fails these
 //! tests. `scripts/plots` redraws them for review.
 
+#[path = "../../benches/harness/chart.rs"]
 mod chart;
 mod figures;
 
