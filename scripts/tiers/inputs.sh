@@ -4,15 +4,25 @@
 # The pages that get their figures at the end of a release, as a pattern for their paths. The README is one too.
 FIGURES='CHANGELOG\.md|docs/(performance\.md|plots/.*|internals/.*)|(benches|\.github)/.*\.md'
 
-# ignored_by ROW: prints a pattern for the paths that cannot change its result.
+# ignored_by ROW: prints a pattern for the paths that cannot change its result. A new folder thus counts for all rows.
+# A file that only has to compile for a row is left to the suite, which builds all tests.
 ignored_by() {
+    local pages='docs/.*|.*\.md' tests='crates/cli/tests|tests/(api|docker|fuzz|logs|metrics|planted|released|repo|servers|sim)'
+    local unused='benches|tests/(docker|fuzz|logs|metrics|planted|repo)'
     case $1 in
         # No path matches this.
         manual) echo '/' ;;
-        readme) echo "$FIGURES" ;;
         # Many tests read the manual. The row "manual" repeats those that read these pages.
         suite) echo "README\\.md|$FIGURES" ;;
-        *) echo 'docs/.*|.*\.md' ;;
+        readme) echo "$FIGURES|(benches|$tests)/.*" ;;
+        demo | compose | systems | docs) echo "$pages|(benches|$tests)/.*" ;;
+        scorecard | scorecard-tests) echo "$pages|(examples|$tests)/.*" ;;
+        swarm | simulation) echo "$pages|($unused|crates/cli/(src|tests)|tests/(api|released|servers))/.*" ;;
+        contract-long | traffic | failovers) echo "$pages|($unused|crates/cli/(src|tests)|tests/(api|released|sim))/.*" ;;
+        lowest | highest | races) echo "$pages|($unused|tests/(released|sim))/.*" ;;
+        released) echo "$pages|($unused|crates/cli/tests|tests/(api|servers|sim))/.*" ;;
+        short) echo "$pages|($unused|tests/(api|released))/.*" ;;
+        *) echo "$pages" ;;
     esac
 }
 

@@ -89,10 +89,15 @@ const RELEASE_MOCKS: &str = r#"
     mock scripts/test 'eval "$ON_TEST"'
     mock scripts/bench '[ $1 != --build ] || exit 0; echo $3 >>"$work/seeds"; exit ${SCORE:-0}'
     check() {
-        echo changed >>"$1" && git add -A && git commit -qm change
+        mkdir -p "$(dirname "$1")" && echo changed >>"$1" && git add -A && git commit -qm change
         scripts/release-check >"$work/log" 2>&1
         echo $? $(sed -n 's/^==== //p' "$work/log")
     }
+"#;
+
+/// Adds the row `systems`, which runs in the background. `ON_TEST` decides what it does.
+const WITH_SYSTEMS: &str = r#"
+    mock .ci/run 'case $1 in --steps) echo suite systems ;; systems) scripts/test --complete --full $1 ;; esac'
 "#;
 
 #[test]
@@ -106,14 +111,39 @@ fn release_check_repeats_only_outdated_rows() {
         ON_TEST='touch uncommitted' check CHANGELOG.md
         check code.rs
     "#;
-    let all = "suite manual races readme lowest highest contract-long traffic failovers released \
-        swarm scorecard-tests simulation scorecard";
+    let all = "swarm simulation suite manual races readme lowest highest contract-long traffic failovers released \
+        scorecard-tests scorecard";
     // An earlier pass of `highest` never counts.
     let expected = format!(
         "1 {all}\n0 manual highest scorecard\n1\n0 manual readme highest\n0 suite manual readme highest\n\
         1 manual highest\n0 {all}\n"
     );
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), &expected);
+}
+
+#[test]
+fn release_check_repeats_only_the_users_of_a_folder() {
+    let script = r#"
+        check code.rs >/dev/null
+        for folder in tests/sim tests/servers benches/outages crates/cli/src; do check $folder/code.rs; done
+    "#;
+    let expected = "0 swarm simulation suite manual highest\n\
+        0 suite manual races lowest highest contract-long traffic failovers\n\
+        0 suite manual highest scorecard-tests scorecard\n\
+        0 suite manual races readme lowest highest released scorecard-tests scorecard\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
+fn release_check_runs_highest_only_for_newer_dependencies() {
+    let script = r#"
+        export ON_TEST='[ $3 != highest ] || echo ran >&3'
+        echo newest $(check code.rs 3>&1 | cut -d ' ' -f 1)
+        echo '[ $1 != update ]' >>"$CARGO"
+        echo outdated $(check README.md 3>&1 | cut -d ' ' -f 1)
+    "#;
+    let expected = "newest 0\noutdated ran 0\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
 }
 
 #[test]
@@ -125,7 +155,7 @@ fn release_check_runs_named_rows_but_judges_all() {
             echo $? $(sed -n 's/^==== //p' "$work/log" | head -n 4)
         done
     "#;
-    let expected = "2\n1 suite swarm\n0 manual races readme lowest\n1\n0 highest\n";
+    let expected = "2\n1 swarm suite\n0 simulation manual races readme\n1\n0 highest\n";
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
 }
 
@@ -141,36 +171,41 @@ fn release_check_runs_manual_only_without_the_suite() {
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
 }
 
-/// `swarm` and `traffic` can pass only side by side. The scorecard must find the slowest background row finished.
+/// `systems` and `traffic` can pass only side by side. The scorecard must find the slower of them finished.
 #[cfg(target_os = "linux")]
 #[test]
 fn release_check_overlaps_only_idle_rows() {
     let script = r#"
         rm "$work"/bin/{chrt,ionice} && mkfifo "$work/meeting"
-        export ON_TEST='echo $3 $(chrt -p $$ | grep -o SCHED_IDLE) $NEXTEST_PROFILE >>"$work/parts"
+        export ON_TEST='echo $3 $(chrt -p $$ | grep -o SCHED_IDLE) >>"$work/parts"
             case $3 in
-                races) [ ! -e target/results/release/swarm ] ;;
-                swarm) timeout 60 cat "$work/meeting" ;;
+                races) [ ! -e target/results/release/systems ] ;;
+                systems) timeout 60 cat "$work/meeting" && sleep 1 ;;
                 traffic) timeout 60 tee "$work/meeting" ;;
-                simulation) sleep 1 ;;
             esac'
-        mock scripts/bench '[ $1 = --build ] || grep -q ^passed target/results/release/simulation'
+        mock scripts/bench '[ $1 = --build ] || grep -q ^passed target/results/release/systems'
         check code.rs | cut -c 1
         grep ' ' "$work/parts"
     "#;
-    let expected = "0\nswarm SCHED_IDLE background\nsimulation SCHED_IDLE background\n";
-    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+    let expected = "0\nsystems SCHED_IDLE\n";
+    assert_prints(
+        &[SANDBOX, RELEASE_MOCKS, WITH_SYSTEMS, script].concat(),
+        expected,
+    );
 }
 
 #[test]
 fn release_check_fails_with_its_background() {
     let script = r#"
-        ON_TEST='[ $3 != swarm ] || { echo the seed; false; }' check code.rs | cut -c 1
-        grep -c 'the seed' "$work/log"
+        ON_TEST='[ $3 != systems ] || { echo the cause; false; }' check code.rs | cut -c 1
+        grep -c 'the cause' "$work/log"
         mock "$work/bin/chrt" false
         check code.rs | cut -c 1
     "#;
-    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), "1\n1\n1\n");
+    assert_prints(
+        &[SANDBOX, RELEASE_MOCKS, WITH_SYSTEMS, script].concat(),
+        "1\n1\n1\n",
+    );
 }
 
 /// The background row holds a pipe open, and would write to it if it were not ended.
@@ -179,14 +214,17 @@ fn interrupted_release_check_ends_its_background() {
     let script = r#"
         git add -A && git commit -qm start && mkfifo "$work/meeting"
         export ON_TEST='case $3 in
-            swarm) echo >"$work/meeting"; sleep 60; echo survived >&3 ;;
+            systems) echo >"$work/meeting"; sleep 60; echo survived >&3 ;;
             traffic) read _ <"$work/meeting"; kill -TERM $MAIN ;;
         esac'
-        bash -c 'MAIN=$$ exec scripts/release-check swarm traffic scorecard' 3>&1 >"$work/log" 2>&1
-        echo $? $(awk '/^(swarm|scorecard) / { print $2 }' "$work/log")
+        bash -c 'MAIN=$$ exec scripts/release-check systems traffic scorecard' 3>&1 >"$work/log" 2>&1
+        echo $? $(awk '/^(systems|scorecard) / { print $2 }' "$work/log")
     "#;
     let expected = "1 unfinished not\n";
-    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+    assert_prints(
+        &[SANDBOX, RELEASE_MOCKS, WITH_SYSTEMS, script].concat(),
+        expected,
+    );
 }
 
 #[test]

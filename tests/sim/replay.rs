@@ -1,4 +1,5 @@
-//! A seed always gives the same history: on a second run, and in debug and release builds (`scripts/soak --same`).
+//! A seed always gives the same history: on a second run, and with and without debug assertions
+//! (`scripts/soak --same`).
 
 use crate::seeds::busy_by_seed;
 use crate::swarm::{Plan, run, world_of};
