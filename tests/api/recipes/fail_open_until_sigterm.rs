@@ -1,4 +1,4 @@
-//! "Report readiness and shut down" in docs/recipes.md.
+//! "Report readiness and shut down" in docs/recipes.md of 0.1.16. Users have copied this code, so it stays unchanged.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -1,4 +1,6 @@
 //! The recipes of docs/recipes.md and docs/guide.md for request handlers, jobs, tickets and shutdown.
+//!
+//! Some files have helpers that only the page of 0.1.16 shows. Their tests check that released programs keep working.
 
 mod fail_open_shutdown;
 mod fail_open_until_sigterm;
@@ -9,6 +11,7 @@ mod job_timer;
 mod on_timer;
 mod rare_callers;
 mod renderings;
+mod report;
 mod request_timeouts;
 mod reservations;
 mod run;
@@ -46,18 +49,27 @@ fn page_shows_the_tested_code() {
     for (page, file) in [
         (guide, include_str!("thumbnail.rs")),
         (recipes, include_str!("../../../examples/cache/recipe.rs")),
-        (recipes, include_str!("fail_open_until_sigterm.rs")),
         (recipes, include_str!("http_status.rs")),
-        (recipes, include_str!("on_timer.rs")),
+        (recipes, include_str!("report.rs")),
         (recipes, include_str!("run_anyway.rs")),
-        (recipes, include_str!("run_to_end.rs")),
-        (recipes, include_str!("run_until_sigterm.rs")),
         (recipes, include_str!("seat.rs")),
-        (recipes, include_str!("serve.rs")),
     ] {
         let (_, code) = file.split_once("\n\n").unwrap();
         assert!(page.contains(code), "{code}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_runs_at_each_full_hour() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let client = cluster.client();
+    let last_run = async || client.status("report").await.unwrap().last_run.unwrap();
+    report::start_reports(&client);
+    sleep(Duration::from_mins(1)).await;
+    let first = last_run().await.started;
+    sleep(Duration::from_hours(1)).await;
+    let gap = last_run().await.started.duration_since(first).unwrap();
+    assert_eq!(gap.as_secs_f64().round(), 3600.0);
 }
 
 #[tokio::test]
@@ -165,7 +177,7 @@ async fn cancelled_job_does_not_delay_a_shutdown_in_an_outage() {
     served.await.unwrap().unwrap();
 }
 
-/// The server waits for its tasks as the axum example does: each has a receiver of one channel.
+/// The server waits for its tasks as the axum example of 0.1.16 does: each has a receiver of one channel.
 #[tokio::test(start_paused = true)]
 async fn shutdown_keeps_the_lock_of_a_cancelled_request() {
     let cluster = Cluster::with_tokio_clock(3);

@@ -1,4 +1,4 @@
-//! "Run a job once per period" in docs/recipes.md.
+//! "Run a job once per period" in docs/recipes.md of 0.1.16. Users have copied this code, so it stays unchanged.
 use super::stderr::eprintln;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

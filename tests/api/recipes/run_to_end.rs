@@ -1,4 +1,4 @@
-//! "Work that cannot be cancelled" in docs/recipes.md.
+//! "Work that cannot be cancelled" in docs/recipes.md of 0.1.16. Users have copied this code, so it stays unchanged.
 
 use quorumlock::{Held, Lock, ReleaseError, RunError};
 
