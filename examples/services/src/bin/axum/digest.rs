@@ -1,33 +1,20 @@
-//! Every instance's timer fires at the full hour, and one of them sends the digest.
+//! Every instance runs the job's timer, and one of them sends the digest at each full hour.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use quorumlock::{Client, FencingToken, JobOutcome};
-use tokio::time::sleep;
+use quorumlock::{AcquireError, Client, FencingToken};
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// Runs until it is dropped. `now` reads the wall clock, which tokio cannot pause for a test.
-pub async fn hourly(client: &Client, now: impl Fn() -> SystemTime, send: impl Fn(FencingToken)) {
-    // `max_hold` cancels a run that hangs at an `await`, which would stop all later ones. The other instances wait for
-    // longer than that, so that one of them can take over.
-    let lock = client.lock("digest").max_hold(HOUR / 3).wait(HOUR / 2);
-    loop {
-        // An interval would count from this instance's start, and so fire between the other instances' ticks.
-        let time = now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        sleep(HOUR - Duration::from_secs(time.as_secs() % HOUR.as_secs())).await;
-        let run = lock.once_per(HOUR).run_or_skip(async |held| {
-            send(held.fencing_token());
-            Ok::<_, !>(())
-        });
-        match run.await {
-            Ok(Ok(JobOutcome::Skipped(skip))) if !skip.is_expected() => {
-                println!("no digest: {skip}");
-            }
-            Ok(_) => {}
-            Err(error) => println!("no digest: {error}"),
-        }
-    }
+/// Runs until the client closes.
+pub async fn run(client: Client, send: impl Fn(FencingToken)) -> Result<(), AcquireError> {
+    // `max_hold` cancels a run that hangs at an `await`, which would stop all later ones.
+    let job = client.lock("digest").max_hold(HOUR / 3).once_per(HOUR);
+    job.run_forever(async |held| {
+        send(held.fencing_token());
+        Ok::<_, !>(())
+    })
+    .await
 }
 
 #[cfg(test)]
@@ -35,7 +22,7 @@ mod tests {
     use std::cell::RefCell;
 
     use quorumlock::testing::Cluster;
-    use tokio::time::{Instant, timeout};
+    use tokio::time::{Instant, sleep, timeout};
 
     use super::*;
 
@@ -48,9 +35,8 @@ mod tests {
         let (midnight, sent) = (Instant::now(), RefCell::new(Vec::new()));
         let instance = async |start, lifetime| {
             sleep(start).await;
-            let now = || UNIX_EPOCH + midnight.elapsed();
             let send = |_token| sent.borrow_mut().push(midnight.elapsed().as_secs() / 60);
-            _ = timeout(lifetime, hourly(&cluster.client(), now, send)).await;
+            _ = timeout(lifetime, run(cluster.client(), send)).await;
         };
         tokio::join!(
             instance(MINUTE, 12 * HOUR),

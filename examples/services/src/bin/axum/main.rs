@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `settings.rs` | the lock settings inside the service's own config file |
 //! | `main.rs` | a route for monitoring, and graceful shutdown |
-//! | `previews.rs` | a lock that fails open, because it only saves work, and its waiters at shutdown |
+//! | `previews.rs` | a lock that fails open, because it only saves work |
 //! | `reports.rs` | a lock that fails closed, around work that outlives a cancelled request, and the status for each error |
-//! | `scheduler.rs` | an election that steps down on SIGTERM |
-//! | `digest.rs` | a job on a timer that is aligned to the wall clock, and its test on tokio's paused clock |
+//! | `scheduler.rs` | a campaign, and a loop that works while this instance leads |
+//! | `digest.rs` | an hourly job, and its test on tokio's paused clock |
 //!
 //! ```text
 //! scripts/cluster up
@@ -26,7 +26,7 @@ mod scheduler;
 mod settings;
 
 use std::error::Error;
-use std::time::SystemTime;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -34,25 +34,26 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use quorumlock::Client;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
-use crate::reports::Reports;
 use crate::settings::Settings;
+
+/// How long a shutdown waits for running work. Kubernetes kills a process 30 s after SIGTERM by default.
+const DRAIN_LIMIT: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // The job and the campaign report their failures only to the log.
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .init();
     let settings = Settings::load()?;
     // Creating a client does no I/O, so the service can start even while its nodes are down.
     let client = Client::with_config(settings.locks)?;
-    let reports = Reports::new(client.clone());
-    let shutdown = CancellationToken::new();
     let routes = Router::new()
         .route("/health/locks", get(lock_health))
-        .with_state(client.clone())
         .route("/previews/{name}", get(previews::show))
-        .with_state((client.clone(), shutdown.clone()))
         .route("/reports/{name}", post(reports::write))
-        .with_state(reports.clone());
+        .with_state(client.clone());
     let listener = TcpListener::bind(settings.listen).await?;
     let address = listener.local_addr()?.to_string();
     println!("listening on {address}");
@@ -65,31 +66,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     });
 
-    let signal = async {
-        services::told_to_end().await?;
-        shutdown.cancel();
-        Ok::<_, Box<dyn Error>>(())
-    };
-    let server = async {
-        let server = axum::serve(listener, routes);
-        Ok(server
-            .with_graceful_shutdown(shutdown.clone().cancelled_owned())
-            .await?)
-    };
-    let election = async { Ok(scheduler::run(&client, &address, &shutdown).await?) };
-    let timer = async {
-        let send = |token| println!("{address} sends the digest, token {token}");
-        let hourly = digest::hourly(&client, SystemTime::now, send);
-        shutdown.run_until_cancelled(hourly).await;
-        Ok(())
-    };
-    // The leader steps down and the timer stops at once, while the server still finishes its requests.
-    tokio::try_join!(signal, server, election, timer)?;
-    reports.finished().await;
+    let campaign = client.lock("scheduler").campaign(&address)?;
+    tokio::spawn(scheduler::run(campaign, address.clone()));
+    let send = move |token| println!("{address} sends the digest, token {token}");
+    tokio::spawn(digest::run(client.clone(), send));
 
-    // Wait until the nodes have confirmed the releases.
-    if let Err(error) = client.close().await {
-        // In an outage the locks expire instead, so the shutdown has not failed.
+    let signal = async { services::told_to_end().await.expect("a signal handler") };
+    axum::serve(listener, routes)
+        .with_graceful_shutdown(signal)
+        .await?;
+
+    // The server has finished its requests. Now the leader resigns, and the job and any abandoned reports finish.
+    if let Err(error) = client.drain(DRAIN_LIMIT).await {
+        // Another instance repeats a job that was cut, and in an outage the locks expire. So the shutdown has not failed.
         eprintln!("{error}");
     }
     Ok(())

@@ -8,7 +8,7 @@
 //! | 500 | this service is set up wrong, or the nodes refuse to serve it |
 //!
 //! When the HTTP client disconnects, axum drops the handler's future, but the thread that writes the report goes on.
-//! So a task of its own holds the guard, and a retry gets 409 until the report is written.
+//! So a task of its own holds the guard, and a retry gets 409 until the report is written. A drain waits for that task.
 
 use std::error::Error;
 use std::fmt;
@@ -18,9 +18,8 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
-use quorumlock::{Client, Held, ReleaseError, RunError};
+use quorumlock::{Client, Held, RunError};
 use serde::Deserialize;
-use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 
 /// How long a request waits for the lock. This plus the writing must stay below the HTTP client's timeout.
@@ -33,42 +32,16 @@ pub struct Effort {
     ms: u64,
 }
 
-#[derive(Clone)]
-pub struct Reports {
-    client: Client,
-    /// Each report in progress has a receiver.
-    running: watch::Sender<()>,
-}
-
-impl Reports {
-    pub fn new(client: Client) -> Self {
-        let running = watch::Sender::new(());
-        Reports { client, running }
-    }
-
-    /// Waits for the reports of cancelled requests, of which the server's graceful shutdown knows nothing.
-    pub async fn finished(&self) {
-        self.running.closed().await;
-    }
-}
-
 pub async fn write(
-    State(reports): State<Reports>,
+    State(client): State<Client>,
     Path(name): Path<String>,
     Query(effort): Query<Effort>,
 ) -> Result<String, Refusal> {
-    let lock = reports.client.lock(format!("report/{name}")).wait(DEADLINE);
+    let lock = client.lock(format!("report/{name}")).wait(DEADLINE);
     let guard = lock.acquire().await.map_err(RunError::from)?;
-    let (held, running) = (guard.held(), reports.running.subscribe());
-    let task = tokio::spawn(async move {
-        let _running = running;
-        let written = spawn_blocking(move || report(&held, &name, effort)).await;
-        (written, guard.release().await)
-    });
-    match task.await? {
-        (_, Err(ReleaseError::Lost(loss))) => Err(RunError::Lost(loss).into()),
-        (written, _) => Ok(written??),
-    }
+    let work = move |held| spawn_blocking(move || report(&held, &name, effort));
+    let thread = tokio::spawn(guard.run(work)).await??;
+    Ok(thread??)
 }
 
 /// The work, which blocks and so cannot be cancelled. Its write carries the fencing token, so a store that compares
@@ -98,7 +71,6 @@ pub enum Refusal {
     Lock(RunError),
     Store(StoreError),
     Panic(JoinError),
-    Shutdown,
 }
 
 impl From<RunError> for Refusal {
@@ -133,10 +105,6 @@ impl IntoResponse for Refusal {
             Refusal::Lock(error) => broken(&error),
             Refusal::Store(error) => broken(&error),
             Refusal::Panic(error) => broken(&error),
-            // Another instance can serve the request at once.
-            Refusal::Shutdown => {
-                (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
-            }
         }
     }
 }
