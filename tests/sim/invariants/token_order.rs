@@ -2,13 +2,13 @@
 //! holders are not ordered among themselves.
 
 use quorumlock::testing::world::ProcessId;
-use quorumlock::{FencingToken, Guard};
+use quorumlock::{FencingToken, Held};
 
 use super::Seen;
 
-pub fn next(seen: &Seen, process: ProcessId, guard: &Guard, attached: bool) -> Result<(), String> {
-    let token = guard.fencing_token();
-    for name in guard.resources() {
+pub fn next(seen: &Seen, process: ProcessId, held: &Held, attached: bool) -> Result<(), String> {
+    let token = held.fencing_token();
+    for name in held.resources() {
         let mut tokens = seen.tokens.borrow_mut();
         let (alone, shared) = tokens
             .entry(name.to_vec())
