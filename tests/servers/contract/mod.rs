@@ -18,6 +18,7 @@ mod many_marks;
 mod outages;
 pub mod queues;
 mod round_trips;
+mod service;
 mod sets;
 pub mod tickets;
 mod traffic;
@@ -95,6 +96,9 @@ suite! {
         job_completion_records_can_be_listed_deleted_and_expired
         election_watcher_sees_each_leaders_value_and_resignation
         fill_once_and_wait_until_free_work_across_clients;
+    service:
+        drain_finishes_a_run_and_another_timer_goes_on
+        campaign_passes_the_lead_after_its_step;
     bursts:
         bursts_of_records_fail_no_call;
     traffic:

@@ -13,5 +13,6 @@ mod growth;
 mod killed;
 mod limits;
 mod no_runtime;
+mod replicas;
 pub mod services;
 mod stopped;
