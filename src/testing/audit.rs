@@ -9,6 +9,7 @@ use super::redis::Redis;
 use super::resp::Reply;
 use super::server::ClientId;
 use crate::clock::Instant;
+use crate::proto::OwnerToken;
 use crate::proto::side_keys::readers_key;
 use crate::store::redis::Script;
 
@@ -64,8 +65,8 @@ impl Audit {
             return;
         };
         if matches!(script, Script::Release | Script::ReleaseBatch) {
-            // Every argument of a release script is an owner token, and a batch release has several.
-            for owner in words.iter().skip_while(|word| **word != owner) {
+            // A batch has the owner tokens of all its locks in one argument.
+            for owner in owner.chunks(OwnerToken::DIGITS) {
                 let release = (client, owner.to_vec());
                 self.released.entry(release).or_insert(order);
             }

@@ -3,6 +3,7 @@
 use super::redis::{Answer, Error};
 use super::resp::Reply;
 use super::scripts::{Call, SHARED, double, int, number, release, text};
+use crate::proto::OwnerToken;
 
 const RESERVED: &[u8] = &[b'f'; 23];
 const TURN_MS: i64 = 100;
@@ -234,8 +235,10 @@ pub(super) fn queue_release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]
 
 pub(super) fn release_batch(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     let (mut results, mut delete) = (Vec::new(), vec![&b"DEL"[..]]);
-    let queues = keys.iter().skip(argv.len());
-    for ((&lock, &queue), &me) in keys.iter().zip(queues).zip(argv) {
+    let tokens = argv.first().copied().unwrap_or_default();
+    let tokens = tokens.chunks(OwnerToken::DIGITS);
+    let queues = keys.iter().skip(tokens.len());
+    for ((&lock, &queue), me) in keys.iter().zip(queues).zip(tokens) {
         results.push(match script.owner(lock) {
             Err(error) => Reply::Error(error),
             Ok(owner)
@@ -254,6 +257,9 @@ pub(super) fn release_batch(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]
     }
     if delete.len() > 1 {
         script.call(&delete)?;
+        if delete.len() - 1 == results.len() {
+            return Ok(Reply::Int(results.len() as i64));
+        }
     }
     Ok(Reply::Array(results))
 }

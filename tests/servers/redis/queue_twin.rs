@@ -129,7 +129,7 @@ impl Pair {
             8..10 => {
                 let keys = ["q:{b}", LOCK, "q:{b}:queue", QUEUE];
                 self.check(&["SET", "q:{b}", &owner, "PX", LONG]);
-                self.eval("ReleaseBatch", &keys, &[&owner, &owner]);
+                self.eval("ReleaseBatch", &keys, &[&owner.repeat(2)]);
             }
             10..14 => self.eval("QueueRelease", release_keys, &[&owner]),
             14 => self.eval("Requeue", release_keys, &[&owner, &member, &rank, LONG]),

@@ -137,6 +137,34 @@ async fn large_batch_of_releases_notifies_listeners_and_spares_other_keys() {
     }
 }
 
+/// A large batch checks all its locks in one comparison. Each kind of unusual lock must fail that comparison by itself.
+#[tokio::test]
+async fn one_unusual_lock_in_a_large_batch_is_treated_by_itself() {
+    let server = Server::start();
+    let client = open(patient([server.url()], TTL));
+    let set = client.lock_all((10..50).map(|index| format!("job:{index}")));
+    set.acquire().await.unwrap().release().await.unwrap();
+    let mut probe = server.probe();
+    for name in ["job:10", "job:30", "job:49"].map(key) {
+        for change in [["SET", &"a".repeat(40)], ["SET", ""], ["SADD", "member"]] {
+            let guard = set.acquire().await.unwrap();
+            probe.command(&["DEL", &name]);
+            probe.command(&[change[0], &name, change[1]]);
+            _ = guard.release().await;
+            let is_spared = || probe.keys("*{job:*}") == [name.as_bytes()];
+            assert!(eventually_async(TTL / 4, is_spared).await, "{change:?}");
+            probe.command(&["DEL", &name]);
+        }
+
+        let mut listener = server.probe();
+        listener.command(&["SUBSCRIBE", &name]);
+        set.acquire().await.unwrap().release().await.unwrap();
+        let message = listener.receive(Instant::now() + TTL).expect(&name);
+        let text = message.items().and_then(|items| items.last()?.text());
+        assert_eq!(text.as_deref(), Some("1 freed"));
+    }
+}
+
 /// A cluster with one shard works with a `redis://` URL, but rejects a script whose keys are in different slots. So
 /// each lock must be released by a separate script call.
 #[tokio::test]
