@@ -1,5 +1,7 @@
 //! Records that are stored next to a lock: a job's done mark, a leader's announcement (P35, P36) and a ticket's token.
 
+use futures::future::try_join_all;
+
 use super::EtcdStore;
 use super::format::seconds;
 use super::grpc::Status;
@@ -8,10 +10,29 @@ use super::messages::KeyValue;
 use super::txn::{NO_LEASE, Txn};
 use crate::proto::record::{Record, RecordWrite, lock_of_done};
 
+/// The most reads in one transaction: half of etcd's default for `--max-txn-ops`.
+const READS_PER_TXN: usize = 64;
+
 impl EtcdStore {
     pub(super) async fn read_record(&self, key: &[u8]) -> Result<Option<Record>, Status> {
         let stored = self.api.get(key).await?;
         Ok(stored.and_then(|stored| Record::decode(&stored.value)))
+    }
+
+    /// Reads many records in one round trip. They share transactions, because a call costs far more than a read.
+    pub(super) async fn read_records(
+        &self,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Record>>, Status> {
+        let read = async |keys: &[Vec<u8>]| {
+            let txn = keys.iter().fold(Txn::new(), |txn, key| txn.get(key));
+            let result = self.api.txn(txn).await?;
+            let record = |index| Record::decode(&result.found(index)?.value);
+            Ok::<_, Status>(Vec::from_iter((0..keys.len()).map(record)))
+        };
+        Ok(try_join_all(keys.chunks(READS_PER_TXN).map(read))
+            .await?
+            .concat())
     }
 
     /// Writes a record, provided that its writer holds the lock. A record that is not permanent shares the lock's

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use futures::stream::{self, StreamExt};
 use tempfile::TempDir;
 
 use crate::common::*;
@@ -153,7 +154,31 @@ fn status_finds_a_semaphores_permits(store: &Store) {
     assert_eq!(store.start("30s", &["status", "up"]).finish().code(), 1);
 }
 
+/// There are more marks than one request reads on any store, and each has its own tick.
+fn marks_lists_every_job(store: &Store) {
+    const JOBS: u64 = 300;
+    let config = quorumlock::Config::new([&store.url]).node_timeout(Duration::from_secs(2));
+    let client = quorumlock::Client::with_config(config).expect("a client");
+    let run = async |second| {
+        let tick = UNIX_EPOCH + Duration::from_secs(second);
+        let job = client.lock(format!("many/{second}000")).once_for(tick);
+        assert_eq!(
+            job.run(async |_| Ok::<_, ()>(())).await.expect("a run"),
+            Ok(Some(()))
+        );
+    };
+    helpers::block_on(stream::iter(1..=JOBS).for_each_concurrent(32, run));
+    let done = store.start("30s", &["--json", "marks", "many/"]).finish();
+    let found: serde_json::Value = serde_json::from_str(&done.out).expect("JSON");
+    let marks = found["marks"].as_array().expect("a list");
+    assert_eq!((done.code(), marks.len() as u64), (0, JOBS), "{}", done.err);
+    for mark in marks {
+        assert_eq!(mark["resource"], format!("many/{}", mark["tick_ms"]));
+    }
+}
+
 fn assert_all(store: &Store) {
+    marks_lists_every_job(store);
     status_finds_a_semaphores_permits(store);
     std::thread::scope(|scope| {
         scope.spawn(|| max_hold_ends_a_hung_job(store));
