@@ -14,7 +14,7 @@ use crate::proto::topology::{CONFIRMED_FOR, SentinelReport};
 use crate::proto::{
     Cause, Fault, FaultKind, HostPort, Locator, NodeIdentity, Source, WitnessReply, WitnessState,
 };
-use crate::quorum::eligibility::SentinelReports;
+use crate::quorum::eligibility::{Past, SentinelReports};
 
 /// Witnesses that were replaced together with their primary still agree with each other. So a client that is in use
 /// dials each again after this time, and up to half as much again.
@@ -275,7 +275,7 @@ impl Witnesses {
     pub(super) fn on_identity(&mut self, identity: &NodeIdentity, now: Instant) {
         let previous = self.marker.replace(Arc::clone(&identity.marker));
         if previous.is_some_and(|previous| previous != identity.marker)
-            && !identity.has_only_evicted
+            && identity.past != Past::Evicted
         {
             self.switchover_until = now.after(self.switchover);
         }
