@@ -59,7 +59,7 @@ impl Roster {
     /// that has answered with the set's older data since that marker was written would have shown the new client its
     /// mistake.
     fn may_pass_for_new(&self, entry: &Entry, now: Instant) -> bool {
-        let marked_at = entry.new_until.before(self.delay);
+        let marked_at = entry.data.new_until.before(self.delay);
         let is_witness = |other: &&Entry| {
             !matches!(other.exposure, Exposure::Unread)
                 && other.heard_at >= marked_at
@@ -67,8 +67,8 @@ impl Roster {
         };
         let witnesses = self.identified().filter(is_witness).count();
         self.mode.accepts_evidence()
-            && entry.whole
-            && now >= entry.decision.settles_at
+            && entry.data.whole
+            && now >= entry.wait.decision.settles_at
             && self.quorum.nodes() - witnesses >= self.needed_to_found()
     }
 }
