@@ -69,7 +69,7 @@ impl Channel {
         events: &mut VecDeque<Event>,
     ) {
         match self {
-            Channel::Redis(redis) => redis.emit(event, depends_on_data, events),
+            Channel::Redis(redis) => redis.watch.emit(event, depends_on_data, events),
             Channel::Batched(_) => events.push_back(event),
         }
     }
