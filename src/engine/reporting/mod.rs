@@ -3,7 +3,7 @@
 //! | module | what it owns |
 //! |---|---|
 //! | [`log_event`], [`meters`] | the events and measurements for the application's logs and metrics |
-//! | [`announcer`] | the client's entry in the nodes' record of shared settings, and the other lists of nodes in that record |
+//! | [`announcer`] | the client's entry in the nodes' record of shared settings |
 //! | [`reporter`] | what the client publishes about itself for operators |
 
 pub(super) mod announcer;

@@ -16,7 +16,7 @@ mod compare;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use compare::{Disagreement, NodeView};
+pub(crate) use compare::{Disagreement, DisjointList, NodeView};
 
 /// The settings of one client on which the safety of other clients depends.
 #[derive(Clone, Debug, PartialEq)]

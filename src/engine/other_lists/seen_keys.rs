@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::spec::Spec;
 use crate::clock::Instant;
+use crate::engine::spec::Spec;
 use crate::proto::{Owner, Reply};
 use crate::quorum::NodeSet;
 
 /// For each lock, the key that each node has last shown. It stays empty unless another list is in use, and each reading of
 /// that list's record drops the expired keys.
 #[derive(Default)]
-pub(super) struct SeenKeys(BTreeMap<Arc<[u8]>, Vec<SeenKey>>);
+pub(in crate::engine) struct SeenKeys(BTreeMap<Arc<[u8]>, Vec<SeenKey>>);
 
 struct SeenKey {
     node: usize,
@@ -28,7 +28,7 @@ struct SeenKey {
 
 impl SeenKeys {
     /// Records the `reply` of `node` to a request for the lock of `spec`. The other lists have our nodes `common`.
-    pub(super) fn on_vote(
+    pub(in crate::engine) fn on_vote(
         &mut self,
         spec: &Spec,
         node: usize,
@@ -76,7 +76,7 @@ impl SeenKeys {
     }
 
     /// The nodes on which a holder of another list may still have its key of `lock`.
-    pub(super) fn occupied(&self, lock: &[u8], now: Instant) -> NodeSet {
+    pub(in crate::engine) fn occupied(&self, lock: &[u8], now: Instant) -> NodeSet {
         let keys = self.0.get(lock).into_iter().flatten();
         let vetoes = keys.filter(|key| !key.uses_our_list && now < key.expires);
         vetoes.map(|key| key.node).collect()
