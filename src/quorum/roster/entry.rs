@@ -1,16 +1,19 @@
 //! What the roster knows of one node: its last reading, and its wait for the vote.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Exposure, FirstSight, NoVote, NodeIdentity, Reason};
+use super::{Exposure, NoVote, NodeIdentity, Reason};
 use crate::clock::Instant;
 
 /// What is known of one node.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
 pub(super) struct Entry {
-    pub(super) data: Data,
+    /// The node's last reading. After a trusted restart, its `marker` is the one that the founding record lists.
+    pub(super) data: NodeIdentity,
+    pub(super) read_at: Instant,
+    /// `restart_delay` after the set was founded, according to this node's data.
+    pub(super) new_until: Instant,
     pub(super) wait: Wait,
     /// When this client sent the last request that the process is known to have answered.
     pub(super) heard_at: Instant,
@@ -22,27 +25,6 @@ pub(super) struct Entry {
     pub(super) exposure: Exposure,
     /// Whether the marker has changed, and the client is reading the new one.
     pub(super) is_being_reread: bool,
-}
-
-/// The node's data, as the client has last read it.
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(Hash))]
-pub(super) struct Data {
-    pub(super) run_id: Option<Arc<str>>,
-    pub(super) since: Duration,
-    pub(super) founded_at: Duration,
-    pub(super) read_at: Instant,
-    /// Whether the wait of a new majority counts from the start of the process, instead of from the marker.
-    pub(super) has_lossless_uptime: bool,
-    /// `restart_delay` after the set was founded, according to this node's data.
-    pub(super) new_until: Instant,
-    /// The node's data is as old as its set, so the node has forgotten nothing.
-    pub(super) whole: bool,
-    pub(super) is_provisional: bool,
-    pub(super) first_sight: FirstSight,
-    pub(super) marker: Arc<str>,
-    /// The markers that the node's founding record lists as the original members of the set.
-    pub(super) founders: Vec<Arc<str>>,
 }
 
 /// The node's wait for its vote.
@@ -100,7 +82,7 @@ impl Entry {
     ) -> Duration {
         // A process goes on answering after it has lost its data.
         let (absence, longest_overlap) = if is_same_process {
-            (now.since(self.data.read_at), Duration::ZERO)
+            (now.since(self.read_at), Duration::ZERO)
         } else {
             (now.since(self.used_at), delay / 2)
         };

@@ -55,11 +55,11 @@ impl Roster {
 
     /// Whether a client that has not seen the loss can be using the node of `entry` as a member of a new set (P27).
     ///
-    /// A client that saw the loss records it in the marker, so only a marker from a new client is `whole`. And a node
+    /// A client that saw the loss records it in the marker, so only a marker from a new client is whole. And a node
     /// that has answered with the set's older data since that marker was written would have shown the new client its
     /// mistake.
     fn may_pass_for_new(&self, entry: &Entry, now: Instant) -> bool {
-        let marked_at = entry.data.new_until.before(self.delay);
+        let marked_at = entry.new_until.before(self.delay);
         let is_witness = |other: &&Entry| {
             !matches!(other.exposure, Exposure::Unread)
                 && other.heard_at >= marked_at
@@ -67,7 +67,7 @@ impl Roster {
         };
         let witnesses = self.identified().filter(is_witness).count();
         self.mode.accepts_evidence()
-            && entry.data.whole
+            && entry.data.is_whole()
             && now >= entry.wait.decision.settles_at
             && self.quorum.nodes() - witnesses >= self.needed_to_found()
     }

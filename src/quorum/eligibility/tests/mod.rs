@@ -61,8 +61,8 @@ fn observer(location: &Location, expects_marker: bool) -> Observer {
 
 fn decision(facts: &Facts, location: &Location) -> Decision {
     match decide(facts, &observer(location, false)) {
-        Eligibility::Primary(decision) => decision,
-        Eligibility::Replica => panic!("a replica"),
+        Some(decision) => decision,
+        None => panic!("a replica"),
     }
 }
 
@@ -116,7 +116,7 @@ fn freshly_deployed_server_is_treated_as_new() {
 #[test]
 fn vanished_restart_marker_is_treated_as_data_loss_just_now() {
     let observer = observer(&sentinels(800, 0), true);
-    let Eligibility::Primary(decision) = decide(&primary(900), &observer) else {
+    let Some(decision) = decide(&primary(900), &observer) else {
         panic!("a primary");
     };
     assert_eq!(
