@@ -90,8 +90,11 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let is_held = || !recorder.record().guards.is_empty();
     assert!(eventually(EVENTS_LIMIT, is_held), "the holder got no lock");
     let first_wait = started.elapsed();
-    let idle = open(settings(&urls, event.guard()).prefix(event.idle_prefix()));
-    let idle = runtime.block_on(IdleClient::start(idle));
+    let idle_client = || open(settings(&urls, event.guard()).prefix(event.idle_prefix()));
+    let mut idle = runtime.block_on(IdleClient::start(idle_client()));
+    if event == Event::PromotedTurnoverExit {
+        idle.replace_with(idle_client());
+    }
     runtime.spawn(recorder.clone().take_job(client(&urls)));
     runtime.spawn(recorder.clone().try_free_locks(client(&urls)));
     sleep(LEAD);

@@ -97,6 +97,11 @@ impl IdleClient {
         IdleClient(client)
     }
 
+    /// Ends the client, and leaves the try to one that has not connected yet.
+    pub(super) fn replace_with(&mut self, client: Client) {
+        self.0 = client;
+    }
+
     /// Makes the one try. The result is `Ok(None)` if the lock, which no other client uses, was reported as held.
     pub(super) async fn try_once(self) -> Result<Option<()>, RunError> {
         self.0.lock(Self::LOCK).try_run(async |_held| ()).await

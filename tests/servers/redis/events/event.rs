@@ -55,6 +55,11 @@ pub(super) enum Event {
     /// The primaries are full caches, and turn over. They evict the marker of the idle client, which has a prefix of its
     /// own, and keep the holder's key.
     CacheTurnover,
+    /// The primaries are full caches that were promoted long ago. They evict every origin, and the marker of the idle
+    /// client if it does not read that.
+    PromotedTurnover,
+    /// The same, but the idle client exits after its first lock, and a new process makes its try.
+    PromotedTurnoverExit,
     /// All servers are replaced by empty ones, which get their addresses three seconds after their start, as behind a
     /// readiness probe. A new client reaches them before the running ones.
     LateAddress,
@@ -72,7 +77,7 @@ const READINESS_DELAY: Duration = Duration::from_secs(3);
 const MARKER: &str = "quorumlock:since";
 
 impl Event {
-    pub(super) const ALL: [Event; 23] = [
+    pub(super) const ALL: [Event; 25] = [
         Event::RestartWithAof,
         Event::RestartEmpty,
         Event::AllInTurn,
@@ -94,9 +99,19 @@ impl Event {
         Event::BacklogExpiry,
         Event::OldFailover,
         Event::CacheTurnover,
+        Event::PromotedTurnover,
+        Event::PromotedTurnoverExit,
         Event::LateAddress,
         Event::StrayList,
     ];
+
+    fn is_turnover(self) -> bool {
+        use Event::{CacheTurnover, PromotedTurnover, PromotedTurnoverExit};
+        matches!(
+            self,
+            CacheTurnover | PromotedTurnover | PromotedTurnoverExit
+        )
+    }
 
     /// The options of all data servers.
     pub(super) fn server(self) -> ServerBuilder {
@@ -106,7 +121,7 @@ impl Event {
             | Event::AllAtOnce
             | Event::AllInTurnTrusted
             | Event::AllAtOnceTrusted => return Server::builder().aof(true),
-            Event::CacheTurnover => return Server::builder().cache(),
+            _ if self.is_turnover() => return Server::builder().cache(),
             Event::WritableReplica => "--replica-read-only no --repl-diskless-sync-delay 0",
             Event::MemberHasNewAddress => "--cluster-require-full-coverage no",
             Event::OperatorWithInfo => "--user app on >secret ~* &* +@all -@dangerous",
@@ -133,9 +148,10 @@ impl Event {
 
     /// The prefix of the idle client. The busy clients would keep a marker that it shares with them from being evicted.
     pub(super) fn idle_prefix(self) -> &'static str {
-        match self {
-            Event::CacheTurnover => "idle:",
-            _ => "quorumlock:",
+        if self.is_turnover() {
+            "idle:"
+        } else {
+            "quorumlock:"
         }
     }
 
@@ -173,8 +189,11 @@ impl Event {
                     cut_replication(deployment.replica(), other);
                 }
             }
-            Event::OldFailover => {
+            Event::OldFailover | Event::PromotedTurnover | Event::PromotedTurnoverExit => {
                 deployment.fail_over();
+                if self.is_turnover() {
+                    deployment.fail_over_other_shards();
+                }
                 sleep(VOTE_DELAY);
                 if let Deployment::Sentinel(service) = deployment {
                     await_state(|| service.tenure() > VOTE_DELAY + 2 * INTERLUDE);
@@ -230,13 +249,18 @@ impl Event {
                 command(promoted, &format!("CONFIG SET repl-backlog-ttl {seconds}"));
                 await_state(|| replication(promoted, "repl_backlog_active") == "0");
             }
-            Event::CacheTurnover => {
+            Event::CacheTurnover | Event::PromotedTurnover | Event::PromotedTurnoverExit => {
+                let job = format!("*{{{JOB}}}");
+                let evict = |pattern: &str| turn_over(deployment.primaries(), pattern, &[&job]);
                 // In a cluster, even an idle client reads its marker, to learn which member owns the slot. So the marker
                 // stays in use there, and the origin beside it is evicted.
-                let is_cluster = matches!(deployment, Deployment::Cluster(..));
-                let suffix = if is_cluster { "origin" } else { "" };
-                let evicted = format!("{}*{suffix}", self.idle_prefix());
-                turn_over(deployment.primaries(), &evicted, &[&format!("*{{{JOB}}}")]);
+                let is_read = matches!(deployment, Deployment::Cluster(..))
+                    && self != Event::PromotedTurnoverExit;
+                let suffix = if is_read { "origin" } else { "" };
+                evict(&format!("{}*{suffix}", self.idle_prefix()));
+                if self != Event::CacheTurnover {
+                    evict("*origin");
+                }
             }
             Event::LateAddress => {
                 deployment.addresses().iter().for_each(Proxy::refuse);
@@ -279,10 +303,7 @@ impl Event {
 
     /// Whether every try of the client that runs throughout must succeed, even during the event.
     pub(super) fn costs_no_try(self) -> bool {
-        matches!(
-            self,
-            Event::AllInTurnTrusted | Event::CacheTurnover | Event::StrayList
-        )
+        self.is_turnover() || matches!(self, Event::AllInTurnTrusted | Event::StrayList)
     }
 }
 

@@ -71,6 +71,7 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
         (Sentinel | OneShard, Crash | LossyFailover) => Safe(AtRisk, Pause),
         (Sentinel | OneShard, BacklogExpiry) => no_effect,
         (Sentinel, OldFailover) => no_effect,
+        (Sentinel | OneShard | ThreeShards, PromotedTurnover | PromotedTurnoverExit) => no_effect,
         // A cluster does not report when it failed over, so the pause is counted from the arrival of the first client.
         (OneShard, OldFailover) => Safe(Kept, Pause),
         (OneShard | ThreeShards, EndpointMemberRemoved) => no_effect,
@@ -98,6 +99,9 @@ pub(super) fn expected_idle_try(setup: Setup, event: Event) -> IdleTry {
     match (setup, event) {
         // No server is left.
         (OneServer, Crash) => IdleTry::Refused,
+        // A new process cannot tell an evicted marker from one that a promoted replica has missed. Sentinels date the
+        // failover, but a cluster does not, so the wait begins with this try.
+        (OneShard | ThreeShards, PromotedTurnoverExit) => IdleTry::Refused,
         _ => IdleTry::Served,
     }
 }

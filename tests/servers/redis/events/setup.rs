@@ -1,5 +1,6 @@
 //! The set-ups of the matrix, with methods to fail over or crash their servers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use support::helpers::MS;
@@ -108,13 +109,22 @@ impl Deployment {
         &self.servers()[0]
     }
 
-    /// The servers that were started as primaries.
-    pub(super) fn primaries(&self) -> &[Server] {
-        match self {
-            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => servers,
-            Deployment::OneAddress(..) | Deployment::Sentinel(_) => &self.servers()[..1],
-            Deployment::Cluster(cluster, _) => &cluster.servers[..cluster.shards()],
-        }
+    /// The servers that are primaries now. Behind one address, that is taken to be the first server.
+    pub(super) fn primaries(&self) -> Vec<&Server> {
+        let indices = match self {
+            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => {
+                BTreeSet::from_iter(0..servers.len())
+            }
+            Deployment::OneAddress(..) => BTreeSet::from([0]),
+            Deployment::Sentinel(service) => BTreeSet::from([service.named_by(1)]),
+            Deployment::Cluster(cluster, _) => ShardedCluster::SLOTS
+                .map(|slot| cluster.owner(slot).expect("an owner"))
+                .into(),
+        };
+        indices
+            .iter()
+            .map(|&index| &self.servers()[index])
+            .collect()
     }
 
     /// The replica that takes over from the first server.
@@ -150,6 +160,16 @@ impl Deployment {
             Deployment::Sentinel(service) => service.fail_over(),
             Deployment::Cluster(cluster, _) => cluster.fail_over(SLOT),
             _ => self.promote_behind_address(),
+        }
+    }
+
+    /// Fails over the shards that [`Deployment::fail_over`] leaves alone, as a rolling upgrade of a cluster does.
+    pub(super) fn fail_over_other_shards(&self) {
+        if let Deployment::Cluster(cluster, _) = self {
+            for &slot in &ShardedCluster::SLOTS[1..cluster.shards()] {
+                cluster.await_healthy();
+                cluster.fail_over(slot);
+            }
         }
     }
 
