@@ -251,7 +251,8 @@ impl Event {
             }
             Event::CacheTurnover | Event::PromotedTurnover | Event::PromotedTurnoverExit => {
                 let job = format!("*{{{JOB}}}");
-                let evict = |pattern: &str| turn_over(deployment.primaries(), pattern, &[&job]);
+                let evict =
+                    |pattern: &str| turn_over(deployment.present_primaries(), pattern, &[&job]);
                 // In a cluster, even an idle client reads its marker, to learn which member owns the slot. So the marker
                 // stays in use there, and the origin beside it is evicted.
                 let is_read = matches!(deployment, Deployment::Cluster(..))

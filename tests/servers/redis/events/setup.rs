@@ -1,6 +1,5 @@
 //! The set-ups of the matrix, with methods to fail over or crash their servers.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use support::helpers::MS;
@@ -109,22 +108,26 @@ impl Deployment {
         &self.servers()[0]
     }
 
-    /// The servers that are primaries now. Behind one address, that is taken to be the first server.
-    pub(super) fn primaries(&self) -> Vec<&Server> {
-        let indices = match self {
-            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => {
-                BTreeSet::from_iter(0..servers.len())
+    /// The servers that were started as primaries.
+    pub(super) fn primaries(&self) -> &[Server] {
+        match self {
+            Deployment::Independent(servers) | Deployment::Proxied(servers, _) => servers,
+            Deployment::OneAddress(..) | Deployment::Sentinel(_) => &self.servers()[..1],
+            Deployment::Cluster(cluster, _) => &cluster.servers[..cluster.shards()],
+        }
+    }
+
+    /// The primaries that the witnesses name now, if the set-up has witnesses.
+    pub(super) fn present_primaries(&self) -> Vec<&Server> {
+        match self {
+            Deployment::Sentinel(service) => vec![&service.servers[service.named_by(1)]],
+            Deployment::Cluster(cluster, _) => {
+                let owner = |&slot| &cluster.servers[cluster.owner(slot).expect("an owner")];
+                let slots = &ShardedCluster::SLOTS[..cluster.shards()];
+                slots.iter().map(owner).collect()
             }
-            Deployment::OneAddress(..) => BTreeSet::from([0]),
-            Deployment::Sentinel(service) => BTreeSet::from([service.named_by(1)]),
-            Deployment::Cluster(cluster, _) => ShardedCluster::SLOTS
-                .map(|slot| cluster.owner(slot).expect("an owner"))
-                .into(),
-        };
-        indices
-            .iter()
-            .map(|&index| &self.servers()[index])
-            .collect()
+            _ => self.primaries().iter().collect(),
+        }
     }
 
     /// The replica that takes over from the first server.
