@@ -35,7 +35,8 @@ impl Journal {
 
     /// Appends a line in a single write.
     pub fn note_for(self, process: u32, event: &str) {
-        let line = format!("{process} {event}\n");
+        let time = UNIX_EPOCH.elapsed().unwrap();
+        let line = format!("{time:.3?} {process} {event}\n");
         self.open().write_all(line.as_bytes()).unwrap();
     }
 
@@ -56,7 +57,8 @@ impl Journal {
     pub fn events(self) -> Vec<(u32, String)> {
         let text = std::fs::read_to_string(self.0).unwrap();
         let event = |line: &str| {
-            let (process, event) = line.strip_suffix('\n')?.split_once(' ')?;
+            let (_time, line) = line.strip_suffix('\n')?.split_once(' ')?;
+            let (process, event) = line.split_once(' ')?;
             Some((process.parse().ok()?, event.to_owned()))
         };
         text.split_inclusive('\n').filter_map(event).collect()
@@ -78,6 +80,15 @@ impl Journal {
         }
         assert!(working.is_empty(), "cut by SIGTERM: {working:?}");
         ended
+    }
+
+    /// The lines that explain a missed or repeated tick.
+    pub fn story(self) -> String {
+        let text = std::fs::read_to_string(self.0).unwrap();
+        let is_routine = |line: &str| line.ends_with(" step\n") || line.ends_with(" report\n");
+        text.split_inclusive('\n')
+            .filter(|line| !is_routine(line))
+            .collect()
     }
 
     /// The tick of each successful run.

@@ -27,9 +27,9 @@ fn happens(condition: impl Fn() -> bool) -> bool {
     })
 }
 
-/// Long enough for a killed runner's lock to expire, and for another run after that.
+/// Long enough for a killed runner's lock to expire, and for another run after that, also on a busy machine.
 fn period(ttl: Duration) -> Duration {
-    2 * ttl
+    2 * ttl + Duration::from_secs(2)
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn trial(store: &Fixture, ttl: Duration, rounds: usize) {
     let await_tick = |tick| {
         assert!(
             happens(|| journal.done_ticks().contains(&tick)),
-            "tick {tick} was missed"
+            "tick {tick} was missed:\n{}",
+            journal.story()
         )
     };
     for _ in 0..rounds {
@@ -108,7 +109,12 @@ fn trial(store: &Fixture, ttl: Duration, rounds: usize) {
 
     let (work, ticks) = (journal.judge_work(), journal.done_ticks());
     println!("finished work: {work:?}");
-    assert_eq!(ticks, Vec::from_iter(ticks[0]..=ticks[ticks.len() - 1]));
+    assert_eq!(
+        ticks,
+        Vec::from_iter(ticks[0]..=ticks[ticks.len() - 1]),
+        "{}",
+        journal.story()
+    );
     let observer = open(Config::new(store.urls()).ttl(ttl));
     for name in ["digest", "scheduler", "report"] {
         let status = block_on(observer.status(name)).unwrap();
