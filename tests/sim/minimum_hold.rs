@@ -332,3 +332,25 @@ fn call_as_the_work_ends(world: &World, host: &Host, work: Duration) {
         });
     }
 }
+
+/// The waiter's round crosses the release, so only some of its refusals show that the keys were shortened.
+#[test]
+fn unqueued_waiter_wakes_when_the_minimum_ends() {
+    const SHORT: Duration = ms(600);
+    let world = world(5);
+    let (least, most) = (Duration::from_micros(100), Duration::from_micros(600));
+    (0..5).for_each(|node| world.server(node).latency(least, most));
+    let config = || world.cluster().config().ttl(TTL).max_ttl(TTL).queue(false);
+    let (here, there) = (connected(&world, config()), connected(&world, config()));
+    for number in 0..150 {
+        let name = format!("job {number}");
+        let guard = hold(&world, &here, here.1.lock(&name).at_least(SHORT));
+        let waiter = world.spawn(there.0, there.1.lock(&name).acquire());
+        run(&world, world.span(Duration::ZERO, ms(2)));
+        finish(&world, &world.spawn(here.0, guard.release()), TTL).unwrap();
+        let released = world.elapsed();
+        drop(finish(&world, &waiter, 2 * TTL).unwrap());
+        let waited = world.elapsed() - released;
+        assert!(waited < SHORT + SLACK, "{name}: {waited:?}");
+    }
+}
