@@ -107,7 +107,7 @@ impl Listing {
             let text = match truncation {
                 Truncation::Locks => "too many locks; use a longer prefix",
                 Truncation::Keys => {
-                    "too many keys to scan in time; ask `status` for one lock, or give locks a database of their own"
+                    "too many keys to scan in time; ask `status` for one lock, or give locks a server of their own"
                 }
             };
             return Some(format!("INCOMPLETE: {text}"));

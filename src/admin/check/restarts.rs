@@ -74,14 +74,17 @@ fn independent_nodes<'a>(
     (are_independent(settings) && !nodes.is_empty()).then_some(nodes)
 }
 
+/// The limit of `appendfsync always`.
+const IO_THREADS: &str = "with I/O threads, Redis 8 and Valkey reply before they sync";
+
 /// States the risk of `restart_guard = "off"`. The user has chosen it, so it is only a note.
 fn unguarded(nodes: &[&NodeReport]) -> Finding {
     let keeps_all =
         |node: &&NodeReport| node.aof == Some(true) && node.fsync.as_deref() == Some("always");
     let lacking = if nodes.iter().all(keeps_all) {
-        "their append-only files"
+        format!("their append-only files, or are killed while io-threads is above 1 ({IO_THREADS})")
     } else {
-        "their latest writes"
+        "their latest writes".to_owned()
     };
     let measured = format!(
         "restart_guard is off: restarted nodes count at once, so a held lock can be granted again if they come back \
@@ -96,9 +99,10 @@ fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
     if settings.restart_guard != RestartGuard::TrustAof || node.aof != Some(true) {
         return None;
     }
-    let mut remedy =
-        "set restart_guard to auto, or appendfsync to always, which slows all clients' writes"
-            .to_owned();
+    let mut remedy = format!(
+        "set restart_guard to auto. Or set appendfsync to always, which slows all clients' writes, and io-threads \
+         to 1: {IO_THREADS}"
+    );
     let measured = match node.fsync.as_deref() {
         _ if node.has_origin => {
             remedy = format!(
@@ -110,8 +114,14 @@ fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
         }
         Some("no") => "appendfsync is no: after a power failure, the trusted file lacks many locks",
         Some("everysec") | None if node.delayed_fsyncs > 0 => {
-            remedy += "; if the disk was slow only once, CONFIG RESETSTAT clears this count and the server's other counters";
-            "its disk is slow (aof_delayed_fsync): if the server is killed, the trusted file may lack locks"
+            // The count covers the server's lifetime, so it must not fail the check of a disk that has long recovered.
+            let measured = format!(
+                "its disk has been slow since the server started (aof_delayed_fsync is {}): if the server is killed \
+                 at such a time, the trusted file may lack locks",
+                node.delayed_fsyncs
+            );
+            let remedy = format!("none unless the count keeps growing; then {remedy}");
+            return Some(Finding::note(measured, remedy).about(&node.name));
         }
         _ => return None,
     };

@@ -113,12 +113,21 @@ fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
     }
 }
 
+/// The server never resets that counter, so a warning would last until its restart.
+#[test]
+fn past_slow_fsync_is_only_a_note() {
+    let trusting = config(3).restart_guard(RestartGuard::TrustAof);
+    let report = judged(&trusting, 3, |nodes| nodes[1].report.delayed_fsyncs = 1);
+    let note = found(&report, "aof_delayed_fsync is 1");
+    assert!(report.good && note.severity == Severity::Note, "{report}");
+    assert!(note.remedy.contains("reply before they sync"), "{report}");
+}
+
 #[test]
 fn trust_aof_warns_of_doubtful_files() {
     type Change = fn(&mut NodeReport);
-    let cases: [(Change, &str); 4] = [
+    let cases: [(Change, &str); 3] = [
         (|node| node.fsync = Some("no".into()), "appendfsync is no"),
-        (|node| node.delayed_fsyncs = 1, "aof_delayed_fsync"),
         (|node| node.aof = Some(false), "trusts its stale data"),
         (|node| node.has_origin = true, "has had a replica"),
     ];
@@ -339,6 +348,7 @@ fn restart_guard_off_is_one_note() {
     let off = config(3).restart_guard(RestartGuard::Off);
     for (fsync, risk) in [
         (Some("always"), "without their append-only files"),
+        (Some("always"), "reply before they sync"),
         (Some("everysec"), "without their latest writes"),
         (None, "without their latest writes"),
     ] {
