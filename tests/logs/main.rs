@@ -7,6 +7,7 @@ mod alerts;
 mod capture;
 mod disagreement;
 mod drift;
+mod eviction;
 mod fail_open;
 mod outages;
 #[cfg(feature = "postgres")]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorumlock::{Config, LossKind};
+
 use super::application::{SESSION_STATE, ask, connect};
 use super::faults::server;
 use crate::contract::fixture::{TTL, soon};
@@ -74,4 +76,30 @@ fn direct_connection_listens_for_releases() {
     server.psql("ALTER DATABASE postgres SET log_statement = 'all'");
     block_on(hand_over(&server, &server.url("postgres")));
     assert!(server.log().contains("LISTEN quorumlock"));
+}
+
+/// A holder, its next call and a new client all wait for the pool, which the application has taken.
+#[test]
+fn timeouts_behind_a_full_pool_name_the_pool() {
+    const ADVICE: &str = "locks need a pool of their own";
+    let server = server();
+    let pooler = PgBouncer::start(&server, "transaction", 1);
+    let config = || Config::new([pooler.url()]).ttl(Duration::from_secs(3));
+    block_on(async {
+        let client = open(config());
+        let findings = client.check().await.findings;
+        assert!(format!("{findings:?}").contains(ADVICE), "{findings:?}");
+        let guard = take(&client, "job").await;
+        let application = connect(&pooler.url()).await.expect("a login");
+        application.batch_execute("BEGIN").await.expect("an answer");
+        for client in [&client, &open(config())] {
+            let lock = client.lock("other").wait(Duration::from_millis(1_500));
+            let error = lock.acquire().await.unwrap_err().to_string();
+            assert!(error.contains(ADVICE), "{error}");
+        }
+        guard.lost().await;
+        let cause = guard.loss_cause().await.expect("it is lost");
+        assert!(cause.to_string().contains(ADVICE), "{cause}");
+        assert_eq!(cause.kind(), LossKind::Pool);
+    });
 }
