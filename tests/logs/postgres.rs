@@ -1,12 +1,14 @@
 //! What clients of PostgreSQL log.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
 use futures::executor::block_on;
 use log::{LevelFilter, Log, Metadata, Record};
+use quorumlock::{Config, LockState};
 
-use support::Postgres;
-use support::nodes::{client, settings};
+use support::nodes::{SLACK, client, settings};
+use support::{Postgres, eventually_async};
 
 static SAID: Mutex<String> = Mutex::new(String::new());
 
@@ -90,4 +92,42 @@ async fn slow_sweeps_get_one_warning() {
     client.close().await.expect("nothing is held");
     let warning = ["old rows", "slow triggers"];
     assert_eq!(log.warnings(&warning), 1, "{}", log.all());
+}
+
+/// The setting belongs to the database, so an open session never sees it change.
+#[tokio::test]
+async fn read_only_server_gets_one_warning_and_few_logins() {
+    let log = crate::capture::Log::start();
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql("ALTER SYSTEM SET log_connections = on");
+    server.psql("SELECT pg_reload_conf()");
+    server.psql("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    let client = client(Config::new([server.url("postgres")]));
+    let lock = client.lock("job").wait(Duration::from_secs(4));
+    let error = lock.acquire().await.expect_err("no writes").to_string();
+    assert!(error.contains("takes no writes"), "{error}");
+    let status = client.status("job").await.expect("a valid name");
+    assert_eq!(status.state, LockState::Free);
+
+    let nodes = client.nodes().await;
+    let node = nodes[0].name();
+    let lines = |words| log.count(&[node, words]);
+    assert!(eventually_async(SLACK, || lines("takes no writes") > 0).await);
+    assert_eq!(
+        (lines("is down"), lines("is back")),
+        (1, 0),
+        "{}",
+        log.all()
+    );
+    let servers_log = server.log();
+    let logins = servers_log.matches("application_name=quorumlock").count();
+    assert!(logins <= 2, "{servers_log}");
+    assert!(servers_log.matches("ERROR").count() <= 2, "{servers_log}");
+
+    server.psql(
+        "BEGIN READ WRITE; ALTER DATABASE postgres RESET default_transaction_read_only; COMMIT",
+    );
+    let _guard = client.lock("job").acquire().await.expect("it takes writes");
+    assert!(eventually_async(SLACK, || lines("is back") == 1).await);
 }

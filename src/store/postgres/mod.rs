@@ -5,6 +5,7 @@
 //! | `address/`, `pgpass` | the connection string and libpq's defaults |
 //! | `connect`, `login`, `tls/`, `stream` | from a list of hosts to a logged-in connection |
 //! | `session`, `notifications` | one connection, and the transactions that run on it |
+//! | `read_only` | a server that takes no writes |
 //! | `pooler`, `table` | whether a pooler is in between, and which table is used |
 //! | `batch`, `replies`, `admin`, `writes`, `inspect`, `dry_run` | requests to statements, and rows to replies |
 //! | `queue`, `places` | the queue of waiting clients |
@@ -34,6 +35,7 @@ mod pgpass;
 mod places;
 mod pooler;
 mod queue;
+mod read_only;
 mod replies;
 mod session;
 mod statements;
@@ -80,7 +82,7 @@ impl Store for Session {
             // A pooler may lend the server connection out when the sweep ends, with this batch still on it.
             self.sweeper.finish().await;
         }
-        let reply = self.serve_batch(batch).await?;
+        let reply = self.serve_unless_read_only(batch).await?;
         self.start_sweep().await;
         Ok(reply)
     }

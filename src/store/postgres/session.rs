@@ -7,7 +7,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all, join3};
 use tokio_postgres::error::{Severity, SqlState};
@@ -66,6 +66,8 @@ pub(crate) struct Session {
     encoded_start: String,
     /// `None` behind a pooler.
     direct: Option<Direct>,
+    /// When the session began, if the server has taken no writes since.
+    pub(super) read_only_since: Option<Instant>,
     pub(super) places: Places,
     pub(super) sweeper: Sweeper,
 }
@@ -114,7 +116,8 @@ impl Session {
             let detail = "a standby: locks need the primary";
             return Err(Fault::new(FaultKind::NotServing, detail));
         }
-        if needs_writable && row.try_get("is_read_only").map_err(fault)? {
+        let is_read_only: bool = row.try_get("is_read_only").map_err(fault)?;
+        if needs_writable && is_read_only {
             return Err(errors::read_only());
         }
         let table = Table::read(&row)?;
@@ -148,6 +151,7 @@ impl Session {
             table,
             encoded_start: row.try_get("encoded_start").map_err(fault)?,
             direct,
+            read_only_since: is_read_only.then(Instant::now),
             places: Places::default(),
             sweeper: Sweeper::new(row.try_get("may_delete").map_err(fault)?, notifier.clone()),
         };
@@ -226,7 +230,7 @@ impl Session {
         for (rows, commit) in rest.map_err(fault)? {
             let is_last = results.len() + 1 == queries.len();
             results.push(match (rows, commit) {
-                (Err(error), _) | (_, Err(error)) if ends_connection(&error) => {
+                (Err(error), _) | (_, Err(error)) if self.is_ended_by(&error) => {
                     return Err(fault(error));
                 }
                 // The next transaction was not opened, so its statement ran without our settings.
@@ -358,13 +362,13 @@ impl Session {
         }
         Ok(time)
     }
-}
 
-/// Whether an error concerns the connection and not just one statement. After a failover the
-/// old primary refuses writes, and a new connection may lead to the new one.
-fn ends_connection(error: &Error) -> bool {
-    error.as_db_error().is_none_or(|error| {
-        *error.code() == SqlState::READ_ONLY_SQL_TRANSACTION
-            || error.parsed_severity() == Some(Severity::Fatal)
-    })
+    /// Whether an error concerns the connection and not just one statement. After a failover the
+    /// old primary refuses writes, and a new connection may lead to the new one.
+    fn is_ended_by(&self, error: &Error) -> bool {
+        error.as_db_error().is_none_or(|error| {
+            *error.code() == SqlState::READ_ONLY_SQL_TRANSACTION && self.read_only_since.is_none()
+                || error.parsed_severity() == Some(Severity::Fatal)
+        })
+    }
 }
