@@ -108,7 +108,9 @@ impl Connection {
 
     /// A socket has ended, or could not be opened.
     pub(crate) fn disconnected(&mut self, socket: SocketId, why: Fault, now: Instant) {
-        if self.socket() == Some(socket) {
+        if self.socket() == Some(socket) && self.may_stay_closed(&why) {
+            self.become_idle(why, now);
+        } else if self.socket() == Some(socket) {
             self.reconnect(why, now);
         } else if let Some(candidate) = self.dialler.take(socket) {
             let fallback = match &candidate.channel {

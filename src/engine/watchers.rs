@@ -23,6 +23,10 @@ struct Watched {
 }
 
 impl Watchers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn add(&mut self, signal: Arc<Signal>, common: &mut CommonState) {
         let key = Arc::clone(&signal.key);
         let watched = self.0.entry(Arc::clone(&key)).or_default();

@@ -8,7 +8,7 @@ use tokio_postgres::AsyncMessage;
 use super::errors::fault;
 use super::stream::Connection;
 use crate::proto::queue::QueueMessage;
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 use crate::store::Notifier;
 use crate::store::worker::spawn_socket_task;
 
@@ -26,7 +26,7 @@ pub(super) fn spawn(connection: Connection, notifier: Notifier) -> watch::Sender
             _dropped = is_chosen.wait_for(|_| false) => return,
         };
         if is_chosen.wait_for(|chosen| *chosen).await.is_ok() {
-            notifier.disconnected(why);
+            notifier.disconnected(why.caused_by(Cause::SessionEnded));
         }
     });
     chosen
