@@ -71,7 +71,9 @@ fn sentinel_clients_wait_for_a_flushed_cache() {
     side_by_side(cases, |(database, is_running)| {
         let service = sentinel_service();
         let (cache, url) = (&service.servers[0], format!("{}/{database}", service.url()));
-        let client = Some(running(short(&url))).filter(|_| is_running);
+        // The first client writes the marker in either case.
+        let first = running(short(&url));
+        let client = is_running.then_some(first);
         turn_over([cache], MARKER, &[]);
         if database == 0 {
             run(cache, &["FLUSHALL"]);
