@@ -67,7 +67,7 @@ async fn evicted_lock_names_the_policy() {
     let server = cache("volatile-ttl");
     let guard = take(&open(settings(&server)), "evicted-job").await;
     evict_all(&server);
-    assert_eq!(server.patient_probe().get(&key("evicted-job")), None);
+    assert_eq!(server.patient_probe().get(key("evicted-job")), None);
     guard.extend().await.expect_err("the key is gone");
     let cause = guard.loss_cause().await.unwrap().to_string();
     let port = server.port();
