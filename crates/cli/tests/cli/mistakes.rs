@@ -28,6 +28,7 @@ fn bad_value_is_reported_with_its_argument() {
         ),
         ("run --also  job true", "--also has 0 bytes: "),
         ("run  true", "RESOURCE has 0 bytes: "),
+        ("run --permits 2  true", "RESOURCE has 0 bytes: "),
         ("status ", "RESOURCE has"),
         ("watch ", "RESOURCE has"),
         ("forget ", "RESOURCE has"),
