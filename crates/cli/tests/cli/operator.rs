@@ -110,7 +110,7 @@ fn holder_does_not_restore_a_force_released_lock() {
     );
     let done = run.finish();
     assert_eq!(done.code(), 76, "{done:?}");
-    assert!(done.err.contains("deleted"), "{done:?}");
+    assert!(done.err.contains("released by force"), "{done:?}");
     assert!(
         site.no_key("job", SLACK),
         "it was set again, or a label is left"
