@@ -51,7 +51,7 @@ pub(crate) struct Gate {
     process: AtomicU32,
     is_shut: AtomicBool,
     state: Mutex<State>,
-    /// Notified when the gate is shut, and from then on when the last work ends or the client closes.
+    /// Notified when the gate is shut, and from then on when the last work ends, a drain ends, or the client closes.
     changed: Notify,
 }
 
@@ -62,6 +62,10 @@ struct State {
     revoked: Vec<(Arc<Hold>, Instant)>,
     /// Once a draining client has closed: the sorted names of the locks whose work was still running.
     unfinished: Option<Vec<Vec<u8>>>,
+    /// The number of drains that have begun, and have neither returned nor been dropped.
+    drains: usize,
+    /// The latest time at which a drain reaches its limit.
+    deadline: Option<Instant>,
 }
 
 /// Something that a drain waits for.
@@ -155,6 +159,36 @@ impl Gate {
         let terms: Vec<_> = self.state().running.iter().filter_map(term).collect();
         terms.iter().for_each(|claim| self.revoke(claim));
         self.changed.notify_waiters();
+    }
+
+    /// Counts a drain until the result is dropped.
+    pub(super) fn begin_drain(&self, deadline: Instant) -> impl Sized {
+        let mut state = self.state();
+        state.drains += 1;
+        state.deadline = state.deadline.max(Some(deadline));
+        DropGuard::new(self, |gate| {
+            if let Some(mut state) = gate.state_unless_forked() {
+                state.drains -= 1;
+                drop(state);
+                gate.changed.notify_waiters();
+            }
+        })
+    }
+
+    /// Waits until no drain is in progress, and returns the latest deadline that one had.
+    pub(super) async fn without_drains(&self) -> Option<Instant> {
+        loop {
+            let changed = self.changed.notified();
+            if let State {
+                drains: 0,
+                deadline,
+                ..
+            } = *self.state()
+            {
+                return deadline;
+            }
+            changed.await;
+        }
     }
 
     /// Revokes a leader's hold. That needs no poll of its work, which may block its thread.
