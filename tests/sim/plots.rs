@@ -22,7 +22,7 @@ fn is_as_committed(name: &str, chart: &Chart) {
     assert!(
         committed == drawn,
         "docs/plots/{name}.svg shows what the code does not do any more:\n{chart:#?}\nRun \
-         scripts/plots, look at the plot, and at what docs/settings.md says of it"
+         scripts/plots, look at the plot, and at what its page in benches says of it"
     );
 }
 

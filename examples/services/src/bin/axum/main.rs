@@ -78,7 +78,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // The server has finished its requests. Now the leader resigns, and the job and any abandoned reports finish.
     if let Err(error) = client.drain(DRAIN_LIMIT).await {
-        // Another instance repeats a job that was cut, and in an outage the locks expire. So the shutdown has not failed.
+        // An instance that stands by repeats a job that was cut, and in an outage the locks expire. So the shutdown has not
+        // failed.
         eprintln!("{error}");
     }
     Ok(())
