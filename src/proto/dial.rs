@@ -40,8 +40,10 @@ impl DialStep {
             // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
             let detail = Fault::tls_guess(&observed, "has no TLS, write redis://");
             Fault::new(kind, detail).caused_by(Cause::NoHandshake)
-        } else {
+        } else if self.is_accepted() {
             Fault::new(kind, observed)
+        } else {
+            Fault::new(kind, observed).caused_by(Cause::NotReached)
         }
     }
 }
@@ -62,4 +64,21 @@ pub(crate) enum Notice {
     /// PostgreSQL refuses the deletion of old rows, or takes too long for it.
     #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
     KeepsOldRows(Fault),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pool_is_blamed_only_once_the_pooler_is_reached() {
+        use DialStep::{Connect, Credentials, FirstQuery, Login, Lookup};
+        let blames_pool = |step: DialStep| {
+            let mut fault = step.timed_out(Duration::from_secs(2));
+            fault.mark_pooled();
+            fault.is_behind_pooler()
+        };
+        assert_eq!([Credentials, Lookup, Connect].map(blames_pool), [false; 3]);
+        assert_eq!([Login, FirstQuery].map(blames_pool), [true; 2]);
+    }
 }
