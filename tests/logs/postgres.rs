@@ -131,3 +131,24 @@ async fn read_only_server_gets_one_warning_and_few_logins() {
     let _guard = client.lock("job").acquire().await.expect("it takes writes");
     assert!(eventually_async(SLACK, || lines("is back") == 1).await);
 }
+
+/// A client that takes no locks sends no write that would make it look at the server again.
+#[support::tier(full, "waits for the next login")]
+#[tokio::test]
+async fn forced_release_recovers_from_a_read_only_login() {
+    let server = Postgres::start();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    let client = client(Config::new([server.url("postgres")]));
+    client.force_release("job").await.expect_err("no writes");
+    server.psql(
+        "BEGIN READ WRITE; ALTER DATABASE postgres RESET default_transaction_read_only; COMMIT",
+    );
+    for _ in 0..20 {
+        if client.force_release("job").await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    panic!("the client has kept its read-only session");
+}

@@ -367,7 +367,7 @@ impl Session {
     /// old primary refuses writes, and a new connection may lead to the new one.
     fn is_ended_by(&self, error: &Error) -> bool {
         error.as_db_error().is_none_or(|error| {
-            *error.code() == SqlState::READ_ONLY_SQL_TRANSACTION && self.read_only_since.is_none()
+            *error.code() == SqlState::READ_ONLY_SQL_TRANSACTION && self.ends_at_a_refused_write()
                 || error.parsed_severity() == Some(Severity::Fatal)
         })
     }
