@@ -32,8 +32,13 @@ pub(crate) enum Observed {
     Overloaded { held: usize },
     /// These nodes have restarted or lost their data since the last extension.
     DataLoss(Vec<Arc<str>>),
-    /// The key is missing, and `node` evicts keys under `policy`.
-    Eviction { node: Arc<str>, policy: Arc<str> },
+    /// The key is missing, and `node` evicts keys under `policy`. `has_evicted` is false if it had evicted none when the
+    /// client connected.
+    Eviction {
+        node: Arc<str>,
+        policy: Arc<str>,
+        has_evicted: bool,
+    },
     /// A node has the tombstone of a forced release, or this client has made one.
     Forced,
     /// This client has released the ticket that the holder had attached.
@@ -137,11 +142,22 @@ impl fmt::Display for LossCause {
                 nodes.join(", ")
             ),
             // A server does not tell which keys it has evicted.
-            Observed::Eviction { node, policy } => write!(
-                f,
-                "its key was probably evicted: {node} has maxmemory-policy {policy}; give the locks a server \
-                 with noeviction"
-            ),
+            Observed::Eviction {
+                node,
+                policy,
+                has_evicted,
+            } => {
+                let (what, condition) = if *has_evicted {
+                    ("probably evicted", "")
+                } else {
+                    ("evicted or deleted", "if its memory is full, ")
+                };
+                write!(
+                    f,
+                    "its key was {what}: {node} has maxmemory-policy {policy}; {condition}give the locks a server \
+                     with noeviction"
+                )
+            }
             Observed::Forced => f.write_str("it was released by force"),
             Observed::TicketReleased => f.write_str("this client released its ticket"),
             Observed::Deleted => f.write_str("its key was deleted, by hand or by another client"),

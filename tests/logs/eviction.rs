@@ -7,7 +7,7 @@ use quorumlock::{Config, RestartGuard};
 use crate::capture::Log;
 use support::helpers::{key, open, take};
 use support::nodes::SLACK;
-use support::{Server, eventually_async};
+use support::{Cluster, Server, eventually_async};
 
 const WARNING: &str = "also removes held locks";
 
@@ -65,6 +65,7 @@ async fn policy_that_evicts_locks_gets_one_warning() {
 async fn evicted_lock_names_the_policy() {
     let log = Log::start();
     let server = cache("volatile-ttl");
+    evict_all(&server);
     let guard = take(&open(settings(&server)), "evicted-job").await;
     evict_all(&server);
     assert_eq!(server.patient_probe().get(key("evicted-job")), None);
@@ -79,4 +80,31 @@ async fn evicted_lock_names_the_policy() {
         )
     );
     assert!(eventually_async(SLACK, || log.warnings(&["lock lost", &cause]) == 1).await);
+}
+
+/// One cache of three nodes cannot have cost the quorum, and one that has evicted nothing is only a suspect.
+#[tokio::test]
+async fn deleted_lock_is_not_blamed_on_an_idle_cache() {
+    let (cache, others) = (cache("volatile-lru"), Cluster::start(2));
+    for (count, expected) in [(0, "was evicted or deleted: "), (2, "was deleted, by hand")] {
+        let servers = || [&cache].into_iter().chain(others.iter().take(count));
+        let config = Config::new(servers().map(Server::url)).prefix(format!("list{count}:"));
+        let client = open(
+            config
+                .node_timeout(Duration::from_secs(2))
+                .restart_guard(RestartGuard::Off),
+        );
+        let guard = take(&client, "job").await;
+        let name = format!("list{count}:{{job}}");
+        for server in servers() {
+            let mut probe = server.patient_probe();
+            assert!(eventually_async(SLACK, || probe.get(&name).is_some()).await);
+        }
+        for server in servers() {
+            server.patient_probe().command(&["DEL", &name]);
+        }
+        guard.extend().await.expect_err("the key is gone");
+        let cause = guard.loss_cause().await.unwrap().to_string();
+        assert!(cause.contains(expected), "{cause}");
+    }
 }

@@ -15,6 +15,8 @@ pub(super) struct Evidence {
     /// When the node was last found to have restarted or lost its data.
     pub(super) lost_data_at: Option<Instant>,
     pub(super) eviction_policy: Option<Arc<str>>,
+    /// Whether the server had evicted keys when the latest connection was made.
+    pub(super) has_evicted_keys: bool,
     /// Whether the latest connection led through a connection pooler.
     pub(super) is_pooled: bool,
 }
@@ -69,10 +71,15 @@ impl Nodes {
             Some(Observed::Eviction {
                 node: Arc::clone(name),
                 policy: node.evidence.eviction_policy.clone()?,
+                has_evicted: node.evidence.has_evicted_keys,
             })
         });
+        let caches = self.select(|node| node.evidence.eviction_policy.is_some());
+        let spare = self.quorum.spare();
         match cache {
-            Some(eviction) if emptied.len() <= self.quorum.spare() => eviction,
+            Some(eviction) if emptied.len() <= spare && emptied.or(caches).len() > spare => {
+                eviction
+            }
             _ if emptied.is_empty() => Observed::Deleted,
             _ => {
                 let names = emptied.iter().map(|node| Arc::clone(&self.names[node]));
