@@ -36,7 +36,7 @@ thread_local! {
 pub(super) fn new() -> (ReleaseBarrier, Waiters) {
     let (last_handle, sent) = blocking::channel();
     let (sender, requests) = mpsc::unbounded_channel();
-    let process = std::process::id();
+    let process = crate::process::id();
     let barrier = ReleaseBarrier {
         sent: Mutex::new(sent),
         requests: Arc::new(Requests { sender, process }),
@@ -84,7 +84,7 @@ struct Requests {
 impl Requests {
     /// Returns `false` in a forked child, which inherits the channel but not the thread that reads it.
     fn is_of_this_process(&self) -> bool {
-        self.process == std::process::id()
+        self.process == crate::process::id()
     }
 }
 

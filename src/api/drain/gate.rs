@@ -105,13 +105,13 @@ impl Gate {
     }
 
     /// The state, for the drop of a guard that a forked child may have inherited. If another thread had the mutex during
-    /// the fork, the child can never lock it, and gets `None`. Only contention costs the system call.
+    /// the fork, the child can never lock it, and gets `None`.
     fn state_unless_forked(&self) -> Option<MutexGuard<'_, State>> {
         match self.state.try_lock() {
             Ok(state) => Some(state),
             Err(TryLockError::Poisoned(state)) => Some(state.into_inner()),
             Err(TryLockError::WouldBlock) => {
-                let is_ours = [0, std::process::id()].contains(&self.process.load(SeqCst));
+                let is_ours = [0, crate::process::id()].contains(&self.process.load(SeqCst));
                 is_ours.then(|| self.state())
             }
         }
