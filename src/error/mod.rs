@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod attempt;
+mod close;
 mod config;
 mod failures;
 mod jobs;
@@ -17,6 +18,7 @@ mod ticket;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
+pub use close::CloseError;
 pub use config::{ConfigError, Origin};
 pub(crate) use failures::Failures;
 pub use jobs::{JobError, PublishError};

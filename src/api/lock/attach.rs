@@ -9,7 +9,7 @@ use tokio::sync::{OnceCell, oneshot};
 
 use super::Lock;
 use crate::api::core::Core;
-use crate::api::drain::Work;
+use crate::api::gate::Work;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::api::retries::Retries;
