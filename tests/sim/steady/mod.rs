@@ -32,10 +32,12 @@ fn slow_node_costs_no_more_than_a_dead_one() {
     assert_all_hold(Place::OneOfFive, &[Load::FreeNames], &[Fault::Slow(0.5)]);
 }
 
+/// All loads take six minutes of a slow core without optimization, so the standard tier runs every fourth.
 #[support::tier(standard, "runs each load for minutes")]
 #[test]
 fn no_load_grows_beside_a_slow_node() {
-    assert_all_hold(Place::OneOfFive, &Load::ALL, &[Fault::Slow(0.5)]);
+    let loads = Vec::from_iter(Load::ALL.into_iter().step_by(support::pick(4, 1)));
+    assert_all_hold(Place::OneOfFive, &loads, &[Fault::Slow(0.5)]);
 }
 
 #[support::tier(standard, "runs each fault for minutes")]

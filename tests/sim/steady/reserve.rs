@@ -106,7 +106,9 @@ fn slow_node_keeps_locks_when_others_fail() {
 fn slow_node_keeps_locks_beside_rivals() {
     let moments = support::pick(&[4, 7, 8, 20][..], &[3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30]);
     let steady = support::pick(&[30][..], &[30, 35, 45]);
-    for place in [Place::OneOfFive, Place::TwoOfFive, Place::OneOfThree] {
+    // Without optimization, all places together come near the time limit of a test on a slow core.
+    let places = [Place::OneOfThree, Place::OneOfFive, Place::TwoOfFive];
+    for place in places.into_iter().take(support::pick(1, 3)) {
         for rivals in [Rivals::Try, Rivals::Wait] {
             assert_none_lost((place, Fault::Slow(0.7), Onset::Relapse), rivals, moments);
             assert_none_lost((place, Fault::Slow(0.7), Onset::First), rivals, steady);
