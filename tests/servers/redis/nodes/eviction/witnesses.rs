@@ -114,20 +114,20 @@ fn new_client_waits_for_a_cache_that_took_over_lost_slots() {
     }
     let cluster = ShardedCluster::start(&Server::builder().cache(), false, NEVER);
     let started = Instant::now();
-    let heir = &cluster.servers[2];
+    let successor = &cluster.servers[2];
     drop(running(short(&cluster.url())));
-    turn_over([heir], ORIGIN, &[ANY_MARKER]);
+    turn_over([successor], ORIGIN, &[ANY_MARKER]);
     // With witnesses, `restart_delay` also covers the switchover.
     sleep((2 * OLD_AGE).saturating_sub(started.elapsed()));
     for lost in &cluster.servers[..2] {
         let id = lost.patient_probe().command(&["CLUSTER", "MYID"]);
         lost.kill();
-        run(heir, &["CLUSTER", "FORGET", &id.text().unwrap()]);
+        run(successor, &["CLUSTER", "FORGET", &id.text().unwrap()]);
     }
-    run(heir, &["CLUSTER", "ADDSLOTSRANGE", "0", "10922"]);
-    let mut probe = heir.patient_probe();
+    run(successor, &["CLUSTER", "ADDSLOTSRANGE", "0", "10922"]);
+    let mut probe = successor.patient_probe();
     let is_up = || probe.command(&["EXISTS", "any"]).error().is_none();
     assert!(eventually(LIMIT, is_up));
-    let url = heir.url().replace("redis:", "redis+cluster:");
+    let url = successor.url().replace("redis:", "redis+cluster:");
     assert_waits(&open(short(&url)), "lost slots");
 }
