@@ -115,7 +115,7 @@ fn late_retry_outwaits_a_dead_holder(store: &Store) {
 }
 
 /// A watcher learns of the end of a run from a notification. Its next read would otherwise come after 100 s.
-fn watcher_sees_a_run_end(store: &Store) {
+fn watcher_sees_a_run_end(store: &Store, runners_url: &str) {
     let seen = store.dir.path().join("seen");
     let mut watch = store.command("30s", &["watch", "led"]);
     watch.envs([("QUORUMLOCK_TTL", "5m"), ("QUORUMLOCK_MAX_TTL", "5m")]);
@@ -124,6 +124,8 @@ fn watcher_sees_a_run_end(store: &Store) {
     let script = "until grep -q web-3 seen; do sleep 0.02; done";
     let mut run = store.command("30s", &["run", "--label=web-3", "led", "-c", script]);
     run.envs([("QUORUMLOCK_TTL", "5m"), ("QUORUMLOCK_MAX_TTL", "5m")]);
+    run.env("QUORUMLOCK_NODES", runners_url);
+    run.env("QUORUMLOCK_NODE_TIMEOUT", "10s");
     assert_eq!(Running::start(run).finish().code(), 0);
     let is_last = |text: String| {
         text.lines()
@@ -183,7 +185,7 @@ fn assert_all(store: &Store) {
     std::thread::scope(|scope| {
         scope.spawn(|| max_hold_ends_a_hung_job(store));
         scope.spawn(|| late_retry_outwaits_a_dead_holder(store));
-        scope.spawn(|| watcher_sees_a_run_end(store));
+        scope.spawn(|| watcher_sees_a_run_end(store, &store.url));
         scheduled_calls_succeed_only_if_their_tick_runs(store);
     });
 }
@@ -199,6 +201,18 @@ fn jobs_on_postgres() {
     let server = Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
     assert_all(&Store::at(server.url("postgres")));
+}
+
+/// The notification needs two round trips, which here take longer than the command waits after its release.
+#[test]
+fn watcher_sees_a_distant_run_end_on_postgres() {
+    let server = Postgres::on_tcp();
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let proxy = Proxy::in_front_of(server.port());
+    proxy.delay(Duration::from_millis(100));
+    let distant = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
+    let near = format!("{}&port={}", server.url("postgres"), server.port());
+    watcher_sees_a_run_end(&Store::at(near), &distant);
 }
 
 #[test]
