@@ -186,6 +186,8 @@ impl Event {
                 deployment.force_failover();
                 // A primary keeps its backlog while it has a replica, so cut off all replicas of the promoted server.
                 for other in &deployment.servers()[2..] {
+                    // The cut would miss a replica that has logged in, but not yet asked for the data.
+                    await_state(|| replication(deployment.replica(), "connected_slaves") == "1");
                     cut_replication(deployment.replica(), other);
                 }
             }
