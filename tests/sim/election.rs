@@ -5,6 +5,7 @@ use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{Client, Leadership};
 use support::pick;
@@ -183,6 +184,34 @@ fn watchers_are_not_delayed_by_a_lagging_node() {
     let changes = leaders(&led);
     run(&world, ms(20));
     assert!(leaders(&log).starts_with(&changes), "{:?}", leaders(&log));
+}
+
+/// The guard has the client's last handle, so the client ends with the release, whether or not the caller awaits it.
+#[test]
+fn last_guard_of_a_client_removes_its_label_and_tells_watchers() {
+    for is_awaited in [true, false] {
+        let world = world(3);
+        let (log, _watching) = watch(&world, &process(&world, ms(30_000)));
+        let (holder, client) = process(&world, ms(30_000));
+        let clock = world.clone();
+        let task = world.spawn(holder, async move {
+            let guard = client.lock(JOB).label("host").acquire().await.unwrap();
+            drop(client);
+            clock.sleep(ms(50)).await;
+            match is_awaited {
+                true => guard.release().await.unwrap(),
+                false => assert!(guard.release().now_or_never().is_none()),
+            }
+        });
+        finish(&world, &task, ms(1_000));
+        run(&world, ms(50));
+        assert_eq!(terms(&log), 1);
+        assert_eq!(last(&log), Leadership::Nobody, "awaited: {is_awaited}");
+        for node in 0..3 {
+            let keys = world.server(node).keys();
+            assert!(!keys.iter().any(|key| key.ends_with(":label")), "{keys:?}");
+        }
+    }
 }
 
 /// The leader's second value reaches only one node, which dies after the watcher has read it. The watcher must not go
