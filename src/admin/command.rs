@@ -58,8 +58,7 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn release_removes_label(&self) -> bool {
-        let store = self.core().settings().store().map(Address::kind);
-        matches!(store, Some(StoreKind::Etcd | StoreKind::Zookeeper))
+        self.core().release_removes_label()
     }
 
     /// Like [`Client::check_restart`], but reports each obstacle to `progress`, with the time until it ends.
