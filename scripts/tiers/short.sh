@@ -26,7 +26,7 @@ short_tier() {
     step "real nodes: the contract, faults and restarts" run_in_process "$threads" "--lib --test servers" \
         ::real_server:: ^contract::redis_five:: ^redis::nodes::{data_loss,faults,outages,restarts}::
     [ "$SYSTEM" = Linux ] || { without "the command on real nodes (its tests need Linux)" && return; }
-    step "real nodes: the command" run_in_process "$threads" "--test cli" ^{exits,loss,once,operator,waiting}::
+    EXCEPT=pooler step "real nodes: the command" run_in_process "$threads" "--test cli" ^{exits,loss,once,operator,waiting}::
 }
 
 # Prints the number of tests that ran, and what the complete run adds.

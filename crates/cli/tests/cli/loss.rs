@@ -152,7 +152,7 @@ fn forced_release_is_named_as_the_cause() {
 }
 
 #[test]
-fn full_pool_is_named_as_the_cause() {
+fn full_pooler_is_named_as_the_cause() {
     let (server, dir) = (Postgres::start(), tempfile::tempdir().expect("a directory"));
     server.psql(quorumlock::POSTGRES_TABLE);
     let pooler = PgBouncer::start(&server, "transaction", 1);
