@@ -26,9 +26,18 @@ ignored_by() {
     esac
 }
 
+# scripts_of_others ROW: prints a pattern for the scripts that serve only other rows. The suite checks all scripts.
+scripts_of_others() {
+    case $1 in
+        suite | manual) echo '/' ;;
+        *) printf '%s\n' scripts/{lowest,highest,tiers/{short,inputs}.sh} | grep -vE "/$1(\.sh)?\$" | paste -sd '|' ;;
+    esac
+}
+
 # inputs_of ROW COMMIT: prints a hash of the files on which the row depends.
 inputs_of() {
-    git -C "$ROOT" ls-tree -r "$2" | grep -vE $'\t'"($(ignored_by "$1"))\$" | git hash-object --stdin
+    git -C "$ROOT" ls-tree -r "$2" | grep -vE $'\t'"($(ignored_by "$1")|$(scripts_of_others "$1"))\$" |
+        git hash-object --stdin
 }
 
 # outdate ROW: its pass, if it has one, no longer counts.

@@ -135,6 +135,16 @@ fn release_check_repeats_only_the_users_of_a_folder() {
 }
 
 #[test]
+fn release_check_repeats_only_the_users_of_a_script() {
+    let script = r#"
+        check code.rs >/dev/null
+        for file in lowest tiers/short.sh; do check scripts/$file; done
+    "#;
+    let expected = "0 suite manual lowest highest\n0 suite manual highest\n";
+    assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
+}
+
+#[test]
 fn release_check_runs_highest_only_for_newer_dependencies() {
     let script = r#"
         export ON_TEST='[ $3 != highest ] || echo ran >&3'
