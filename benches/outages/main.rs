@@ -128,14 +128,10 @@ fn run_all(mut cases: Vec<Case>, options: &Options) -> ExitCode {
     let length = |case: &Case| case.seconds + case.wait_for_votes();
     cases.sort_by(|a, b| length(b).total_cmp(&length(a)));
     let mut results = run_cases(&Vec::from_iter(&cases), options.jobs.get(), options);
-    // A busy machine can keep a case's servers from starting.
-    let has_no_verdict = |case: &&Case| !results.iter().any(|run| std::ptr::eq(run.0, *case));
-    let unjudged = Vec::from_iter(cases.iter().filter(has_no_verdict));
     let doubtful = Vec::from_iter(results.extract_if(.., |(_, verdict)| !verdict.is_final()));
-    if !doubtful.is_empty() || !unjudged.is_empty() {
+    if !doubtful.is_empty() {
         println!("\nThese cases run again alone, and their verdicts are then final.\n");
     }
-    results.extend(run_cases(&unjudged, 1, options));
     for (case, earlier) in doubtful {
         for (case, mut verdict) in run_cases(&[case], 1, options) {
             verdict.keep_second_holders(&earlier);
