@@ -137,10 +137,11 @@ fn release_check_repeats_only_the_users_of_a_folder() {
 #[test]
 fn release_check_repeats_only_the_users_of_a_script() {
     let script = r#"
+        mock .ci/run '[ $1 != --steps ] || echo suite short'
         check code.rs >/dev/null
         for file in lowest tiers/short.sh; do check scripts/$file; done
     "#;
-    let expected = "0 suite manual lowest highest\n0 suite manual highest\n";
+    let expected = "0 suite manual lowest highest\n0 suite manual short highest\n";
     assert_prints(&[SANDBOX, RELEASE_MOCKS, script].concat(), expected);
 }
 
